@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import chain
+from operator import itemgetter
 from typing import Any, Final
 
 import numpy as np
@@ -11,6 +12,8 @@ import numpy.typing as npt
 from k8slab.domain.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
+_MANY: Final = frozenset((np.ndarray, list))
+_IN_ORDER: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
 
 
 class EventLog:
@@ -29,15 +32,15 @@ class EventLog:
         """Add a row, or one for each element of the arrays among the values."""
         fields = TABLES[table]
         assert columns.keys() == fields.keys(), f"{table}: columns {sorted(columns)}, wanted {sorted(fields)}"
-        values = [columns[name] for name in fields]
-        counts = {len(value) for value in values if isinstance(value, np.ndarray | list)}
-        if not counts:
-            self._rows[table].append(tuple(values))
+        values = _IN_ORDER[table](columns)
+        if _MANY.isdisjoint(map(type, values)):
+            self._rows[table].append(values)
             return
+        values = [value.tolist() if type(value) is np.ndarray else value for value in values]
+        counts = {len(value) for value in values if type(value) is list}
         assert len(counts) == 1, f"{table}: columns of {sorted(counts)} rows"
         (count,) = counts
-        spread = [value if isinstance(value, np.ndarray | list) else [value] * count for value in values]
-        self._rows[table] += zip(*(s.tolist() if isinstance(s, np.ndarray) else s for s in spread), strict=True)
+        self._rows[table] += zip(*[value if type(value) is list else [value] * count for value in values], strict=True)
 
     def count(self, table: str) -> int:
         """How many rows a table has."""

@@ -41,8 +41,7 @@ class VirtualClock:
 
     def now(self) -> int:
         """Nanoseconds since 1970."""
-        with self._lock:
-            return self._now_ns
+        return self._now_ns
 
     def sleep_until(self, at_ns: int) -> None:
         """Make it `at_ns`, unless that is past."""

@@ -19,13 +19,18 @@ class BoundRows:
 
     def __init__(self) -> None:
         self._rows = np.zeros(0, dtype=np.int64)
-        self._nodes = np.zeros(0, dtype=np.int32)
+        self._nodes = np.zeros(0, dtype=np.int64)
         self._recent = np.zeros(0, dtype=np.int64)
         self._count = 0
         self._known = 0
+        # By node, what was answered since anything happened: who takes one away asks several times.
+        self._answered: dict[int, list[int]] = {}
 
     def read(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
         """Take in whom the journal says were bound since the last time."""
+        if self._known == len(journal):
+            return
+        self._answered.clear()
         recent = journal.pods_of("BOUND", self._known)
         self._known = len(journal)
         stop = self._count + len(recent)
@@ -33,7 +38,7 @@ class BoundRows:
             rows = np.concatenate([self.all(), recent])
             rows = np.unique(rows[pod_node[rows] >= 0])
             order = np.argsort(pod_node[rows], kind="stable")
-            self._rows, self._nodes = rows[order], pod_node[rows[order]]
+            self._rows, self._nodes = rows[order], pod_node[rows[order]].astype(np.int64)
             self._recent, self._count = np.empty(_FEW + len(rows) // 16, dtype=np.int64), 0
             return
         self._recent[self._count : stop] = recent
@@ -45,8 +50,8 @@ class BoundRows:
 
     def on(self, node_row: int, pod_node: npt.NDArray[np.int32]) -> Ints:
         """int64[]: those that are on one node, by row."""
-        # The column's own dtype, or it would be copied.
-        first, stop = self._nodes.searchsorted(np.array([node_row, node_row + 1], dtype=np.int32)).tolist()
-        rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])
-        rows = rows[pod_node[rows] == node_row]
-        return np.unique(rows) if len(rows) > 1 else rows
+        if node_row not in self._answered:
+            first, stop = self._nodes.searchsorted((node_row, node_row + 1)).tolist()
+            rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])
+            self._answered[node_row] = sorted(set(rows[pod_node[rows] == node_row].tolist()))
+        return np.array(self._answered[node_row], dtype=np.int64)

@@ -96,12 +96,12 @@ class StateColumns:
     @property
     def node_count(self) -> int:
         """Rows given to nodes so far, removed ones included."""
-        return len(self._node_names)
+        return len(self._node_alive.view)
 
     @property
     def pod_count(self) -> int:
         """Rows given to pods so far, removed ones included."""
-        return len(self._pod_names)
+        return len(self._pod_alive.view)
 
     @property
     def node_alive(self) -> npt.NDArray[np.bool_]:

@@ -10,7 +10,7 @@ from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, Held
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import NotEnoughCapacity, StateConflict
 from k8slab.state.columns import PodRows
-from k8slab.state.queries import StateQueries
+from k8slab.state.queries import FEW, StateQueries
 
 
 class Holding(StateQueries):
@@ -38,8 +38,8 @@ class Holding(StateQueries):
         self._pod_unready.view[pods[ceases]] = now_ns
 
     def _charge(self, pods: Ints, nodes: Ints, force: bool) -> None:
-        if len(pods) == 1:
-            charge, touched = self.pod_request[pods[0]][:, None], nodes
+        if len(pods) <= FEW and len(set(nodes.tolist())) == len(pods):
+            charge, touched = self.pod_request.take(pods, axis=0).T, nodes
         else:
             touched, where = np.unique(nodes, return_inverse=True)
             charge = np.zeros((len(self.schema), len(touched)), dtype=np.int64)
@@ -54,7 +54,8 @@ class Holding(StateQueries):
     def _refuse_overcommit(self, act: str, pods: Ints, nodes: Ints, touched: Ints, charge: Ints, after: Ints) -> None:
         # As Kubernetes: a pod that asks for nothing of an over-committed resource still fits.
         over = (charge > 0) & (after > self.allocatable[:, touched])
-        for resource, place in np.argwhere(over)[:1].tolist():
+        if np.count_nonzero(over):
+            resource, place = np.argwhere(over)[0].tolist()
             node = int(touched[place])
             which = [int(pod) for pod in pods[nodes == node]]
             who = f"pod {self.pod_name(which[0])!r}" if len(which) == 1 else f"{len(which):,} pods"
@@ -68,9 +69,10 @@ class Holding(StateQueries):
     def _release(self, pods: Ints) -> Ints:
         nodes = self.pod_node[pods].astype(np.int64)
         held = nodes >= 0
-        for resource in range(len(self.schema)):
-            np.subtract.at(self.requested[resource], nodes[held], self.pod_request[pods[held], resource])
-        self._devices.release(pods[held], nodes[held])
+        holders, homes = pods[held], nodes[held]
+        for requested, request in zip(self.requested, self.pod_request.take(holders, axis=0).T, strict=True):
+            np.subtract.at(requested, homes, request)
+        self._devices.release(holders, homes)
         self.pod_node[pods] = -1
         self._pod_runs.view[pods] = NEVER
         self._pod_ready.view[pods] = NEVER

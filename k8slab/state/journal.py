@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
@@ -35,45 +36,43 @@ class Journal:
     def __init__(self) -> None:
         self._data: list[npt.NDArray[Any]] = [np.empty(0, dtype=dtype) for _, dtype in _FIELDS]
         self._length = 0
-        self._first = np.empty(0, dtype=np.int64)
-        self._entries = 0
+        # The row at which each entry begins.
+        self._first = array("q")
+        # How many verbs were recorded, a batch counting as one.
+        self.entries = 0
         # The changes that were read last, and the number of the first.
         self._told: tuple[int, list[Change]] = 0, []
 
     def __len__(self) -> int:
         return self._length
 
-    @property
-    def entries(self) -> int:
-        """How many verbs were recorded, a batch counting as one."""
-        return self._entries
-
     def append(self, time_ns: int, verb: str, pod_rows: Rows = -1, node_rows: Rows = -1, value: Rows = 0) -> None:
         """Record one verb on one row or on many."""
         # -1 beside an array stands for each of its rows, so a batch of none is no entry.
-        count = 1
-        for rows in (node_rows, pod_rows):
-            if not isinstance(rows, int):
-                count = np.size(rows) if np.ndim(rows) else count
+        rows = pod_rows if isinstance(pod_rows, np.ndarray) else node_rows
+        count = rows.size if isinstance(rows, np.ndarray) else 1
         if count:
-            start = self._grow(count)
-            for column, given in zip(self._data, (time_ns, _CODE[verb], pod_rows, node_rows, value), strict=True):
-                column[start : self._length] = given
-            self._enter(np.array([start]))
+            self._first.append(self._write(count, time_ns, _CODE[verb], pod_rows, node_rows, value))
+            self.entries += 1
 
     def append_many(
         self, at_ns: npt.NDArray[np.int64], verbs: npt.NDArray[np.int8], pod_rows: Rows, node_rows: Rows, value: Rows
     ) -> None:
         """Record verbs of several instants, each on one row; neighbours of one instant and verb are one entry."""
-        count = len(at_ns)
-        if not count:
+        if not len(at_ns):
             return
-        start = self._grow(count)
-        for column, given in zip(self._data, (at_ns, verbs, pod_rows, node_rows, value), strict=True):
-            column[start : self._length] = given
-        begins = np.ones(count, dtype=np.bool_)
-        begins[1:] = (at_ns[1:] != at_ns[:-1]) | (verbs[1:] != verbs[:-1])
-        self._enter(start + begins.nonzero()[0])
+        start = self._write(len(at_ns), at_ns, verbs, pod_rows, node_rows, value)
+        (last,) = ((at_ns[1:] != at_ns[:-1]) | (verbs[1:] != verbs[:-1])).nonzero()
+        self._first.append(start)
+        self._first.extend((last + (start + 1)).tolist())
+        self.entries = len(self._first)
+
+    def _write(self, count: int, *given: Any) -> int:
+        """So many more rows, field by field; gives the first of them."""
+        rows = slice(self._grow(count), self._length)
+        time_ns, verb, pod, node, value = self._data
+        time_ns[rows], verb[rows], pod[rows], node[rows], value[rows] = given
+        return self._length - count
 
     def _grow(self, count: int) -> int:
         """Make room for so many more rows; gives the first of them."""
@@ -86,51 +85,43 @@ class Journal:
                 self._data[k][:start] = column[:start]
         return start
 
-    def _enter(self, firsts: npt.NDArray[np.int64]) -> None:
-        """Entries that begin at these rows."""
-        stop = self._entries + len(firsts)
-        if stop > len(self._first):
-            more = np.empty(max(64, stop), dtype=np.int64)
-            self._first = np.concatenate([self._first[: self._entries], more])
-        self._first[self._entries : stop] = firsts
-        self._entries = stop
-
     def changes(self, since: int) -> list[Change]:
         """The verbs that were recorded, but for the first `since`; of a batch all rows at once."""
-        if since >= self._entries:
+        if since >= self.entries:
             return []
         # Several loops ask for the same few, one after another.
         begin, told = self._told
         if not begin <= since <= begin + len(told) or len(told) > _FEW:
             begin, told = self._told = since, []
-        if begin + len(told) < self._entries:
+        if begin + len(told) < self.entries:
             told += self._read(begin + len(told))
         return told[since - begin :]
 
     def _read(self, since: int) -> list[Change]:
-        edges = [*self._first[since : self._entries].tolist(), self._length]
+        edges = [*self._first[since:], self._length]
         time_ns, verb, pod, node, value = self._data
         return [
-            self._change(VERBS[verb[k]], int(time_ns[k]), pod[k:stop], node[k:stop], value[k:stop])
+            self._change(VERBS[verb.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
             for k, stop in pairwise(edges)
         ]
 
     @staticmethod
     def _change(verb: str, time_ns: int, pod_rows: Ints, node_rows: Ints, value: Ints) -> Change:
         if verb != "BOUND":
-            return Change(time_ns, verb, pod_rows, node_rows, int(value[0]))
-        return Change(time_ns, verb, pod_rows, node_rows, 0, value if value.any() else None)
+            return Change(time_ns, verb, pod_rows, node_rows, value.item(0))
+        return Change(time_ns, verb, pod_rows, node_rows, 0, value if np.count_nonzero(value) else None)
 
     def pods_since(self, since: int) -> Ints:
         """int64[]: the pods of all verbs but the first `since`, in their order; -1 where none was meant."""
-        start = int(self._first[since]) if since < self._entries else self._length
+        start = self._first[since] if since < self.entries else self._length
         return self._data[2][start : self._length]
 
     def record(self, since: int) -> Record:
         """All verbs but the first `since`, row by row."""
-        start = int(self._first[since]) if since < self._entries else self._length
-        at_ns, verb, pod, node, _ = (column[start : self._length] for column in self._data)
-        return Record(verb, pod, node, at_ns)
+        start = self._first[since] if since < self.entries else self._length
+        at_ns, verb, pod, node, _ = self._data
+        rows = slice(start, self._length)
+        return Record(verb[rows], pod[rows], node[rows], at_ns[rows])
 
     def pods_of(self, verb: str, since: int) -> Ints:
         """int64[]: the pods of this verb's rows, but for the first `since` rows; in their order."""
@@ -140,7 +131,7 @@ class Journal:
     def pods_at(self, verb: str, from_ns: int) -> Ints:
         """int64[]: the pods of this verb's rows from an instant on, in their order."""
         time_ns, verbs, pods, _, _ = self._data
-        recent = slice(int(np.searchsorted(time_ns[: self._length], from_ns)), self._length)
+        recent = slice(time_ns[: self._length].searchsorted(from_ns), self._length)
         return np.asarray(pods[recent][verbs[recent] == _CODE[verb]])
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -13,6 +13,9 @@ from k8slab.domain.models import POD_PHASES
 from k8slab.domain.ports import Change, Record
 from k8slab.errors import StateConflict
 from k8slab.state.columns import PENDING, PodRows, StateColumns
+
+# Up to so many rows are looked at one by one: a call of numpy takes as long as Python does for several.
+FEW: Final = 8
 
 
 class StateQueries(StateColumns):
@@ -141,33 +144,33 @@ class StateQueries(StateColumns):
             if known < len(specs.values):
                 new = [spec.looks_at_room_alone for spec in specs.values[known:]]
                 self._plain_specs = np.array([*self._plain_specs[:known], *new, True], dtype=np.bool_)
-            return np.asarray(self._plain_specs[specs.codes[pod_rows]])
+            return np.asarray(self._plain_specs.take(specs.codes[pod_rows]))
 
     # A negative row is a legal index, so every verb asks these before it touches a column.
 
     def _nodes_there(self, node_rows: PodRows) -> Ints:
         nodes = np.array(node_rows, dtype=np.int64, ndmin=1)
-        for node in nodes[(nodes < 0) | (nodes >= self.node_count)][:1].tolist():
+        for node in _beyond(nodes, self.node_count):
             raise StateConflict(f"node row {node} is not there: {self.node_count:,} rows")
         return nodes
 
     def _alive_nodes(self, node_rows: PodRows) -> Ints:
         nodes = self._nodes_there(node_rows)
-        for gone in nodes[~self.node_alive[nodes]][:1].tolist():
+        for gone in _removed(nodes, self.node_alive):
             raise StateConflict(f"node {self.node_name(gone)!r} was removed")
         return nodes
 
     def _pods_there(self, pod_rows: PodRows | npt.NDArray[Any]) -> Ints:
         pods = np.array(pod_rows, dtype=np.int64, ndmin=1)
-        for pod in pods[(pods < 0) | (pods >= self.pod_count)][:1].tolist():
+        for pod in _beyond(pods, self.pod_count):
             raise StateConflict(f"pod row {pod} is not there: {self.pod_count:,} rows")
         return pods
 
     def _alive_pods(self, pod_rows: PodRows) -> Ints:
         pods = self._pods_there(pod_rows)
-        for gone in pods[~self.pod_alive[pods]][:1].tolist():
+        for gone in _removed(pods, self.pod_alive):
             raise StateConflict(f"pod {self.pod_name(gone)!r} was removed")
-        if len(pods) > 1 and len(np.unique(pods)) != len(pods):
+        if len(set(pods.tolist()) if len(pods) <= FEW else np.unique(pods)) != len(pods):
             values, counts = np.unique(pods, return_counts=True)
             raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} is named twice in one call")
         return pods
@@ -176,3 +179,14 @@ class StateQueries(StateColumns):
         phase = POD_PHASES[int(self.pod_phase[pod_row])].value
         node = int(self.pod_node[pod_row])
         return f"it is {phase}" + (f" on node {self.node_name(node)!r}" if node >= 0 else "")
+
+
+def _beyond(rows: Ints, count: int) -> list[int]:
+    """Those of these rows that a column of so many hasn't."""
+    suspects = rows if len(rows) <= FEW else rows[(rows < 0) | (rows >= count)]
+    return [row for row in suspects.tolist() if not 0 <= row < count]
+
+
+def _removed(rows: Ints, alive: npt.NDArray[np.bool_]) -> list[int]:
+    suspects = rows if len(rows) <= FEW else rows[~alive[rows]]
+    return [row for row in suspects.tolist() if not alive[row]]

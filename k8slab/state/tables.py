@@ -20,10 +20,16 @@ class Column:
         self._data: npt.NDArray[Any] = np.full((*leading, 0), fill, dtype=dtype)
         self._fill = fill
         self._length = 0
+        # Made when it grows, not when it is read: that is five million times in a simulated week.
+        self.view: npt.NDArray[Any] = self._data[..., :0]
 
-    @property
-    def view(self) -> npt.NDArray[Any]:
-        return self._data[..., : self._length]
+    def __getstate__(self) -> tuple[npt.NDArray[Any], int, int]:
+        # A view would come back as an array of its own.
+        return self._data, self._fill, self._length
+
+    def __setstate__(self, kept: tuple[npt.NDArray[Any], int, int]) -> None:
+        self._data, self._fill, self._length = kept
+        self.view = self._data[..., : self._length]
 
     @property
     def whole(self) -> npt.NDArray[Any]:
@@ -41,7 +47,7 @@ class Column:
             self._data = grown
         if values is not None:
             self._data[..., start:stop] = values
-        self._length = stop
+        self._length, self.view = stop, self._data[..., :stop]
 
 
 class Rows2D:
@@ -101,7 +107,7 @@ class CodeColumn(Generic[V]):
         self._codes = Column(np.int32, fill=-1)
         self._codes.extend(rows)
         self._index: dict[V, int] = {}
-        self._values: tuple[V, ...] = ()
+        self._told: Codes[V] = Codes(self._codes.view, ())
 
     def _intern(self, value: V) -> int:
         return self._index.setdefault(value, len(self._index))
@@ -111,8 +117,8 @@ class CodeColumn(Generic[V]):
         if codes is None:
             self._codes.extend(count)
             return
-        remap = np.array([*(self._intern(value) for value in codes.values), -1], dtype=np.int32)
-        self._codes.extend(count, remap[codes.codes])
+        remap = np.array([*map(self._intern, codes.values), -1], dtype=np.int32)
+        self._codes.extend(count, remap.take(codes.codes))
 
     def set(self, row: int, value: V | None) -> None:
         self._codes.view[row] = -1 if value is None else self._intern(value)
@@ -120,9 +126,11 @@ class CodeColumn(Generic[V]):
     def get(self) -> Codes[V]:
         # Values only come: with a label that names each of thousands of nodes, telling them anew takes longer than all
         # that is done with them.
-        if len(self._values) != len(self._index):
-            self._values = tuple(self._index)
-        return Codes(self._codes.view, self._values)
+        if len(self._told.values) != len(self._index):
+            self._told = Codes(self._codes.view, tuple(self._index))
+        elif self._told.codes is not self._codes.view:
+            self._told = Codes(self._codes.view, self._told.values)
+        return self._told
 
 
 class LabelTable:
