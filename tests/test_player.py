@@ -27,7 +27,8 @@ from k8slab.domain.pod_spec import (
     Requirement,
     SpreadConstraint,
 )
-from k8slab.kernels.course_columns import ADDED, BOUND, ENDED, JOINED, Course, Ends, Joins, Pods, Rules, no_joins
+from k8slab.kernels.churn import put_amounts
+from k8slab.kernels.course_columns import ADDED, BOUND, ENDED, JOINED, NO_JOINS, Course, Ends, Joins, Pods, Rules
 from k8slab.policies import policy
 from k8slab.policies.placer import Placer
 from k8slab.policies.player import Player
@@ -294,7 +295,7 @@ def course(come: list[tuple[int, int, int]], **pods: Any) -> Course:
     none = np.zeros(0, dtype=np.int64)
     rules = Rules(np.zeros(1, np.int64), 10**9, True, 300, 30, np.zeros(0, bool))
     come_and_run = Pods(**{**given, "row": rows, "lifetime_ns": lasting})
-    return Course(100, at, come_and_run, Ends(none, none, none, none), none, 0, rules, no_joins())
+    return Course(100, at, come_and_run, Ends(none, none, none, none), none, 0, rules, NO_JOINS)
 
 
 def test_what_something_else_would_follow_from_is_not_lived_through():
@@ -333,7 +334,7 @@ def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgot
     a, b, c = work.add_to(state).tolist()
     like = NodeTemplate("big", np.array([2000, 1000, 5]), np.zeros(3, dtype=np.int64))
     small, there = NodeTemplate("small", np.array([100, 10, 5]), np.zeros(3, dtype=np.int64)), state.node_count
-    joins = Joins(np.array([3, 5, 9]), np.arange(there, there + 3), np.full(3, -1), no_joins().allowed)
+    joins = Joins(np.array([3, 5, 9]), np.arange(there, there + 3), np.full(3, -1), NO_JOINS.allowed)
     come = course([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(joins=joins)
     told = player.live(come, [small, like, like])
     assert told is not None
@@ -363,3 +364,17 @@ def test_nodes_that_come_and_go_get_rows_of_the_table():
     assert len(player._filled.rows) < state.node_count
     with pytest.raises(AssertionError, match="no table"):
         Player(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
+
+
+@given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 4, 8, 9]), st.integers(0, 2)), max_size=4))
+def test_amounts_are_put_on_the_board_in_whole_units_or_refused(told):
+    naive, changed = [[1, 1] for _ in range(3)], 0
+    for node, cpu, pods in told:
+        changed += (naive[node][0] != cpu / 4) + (naive[node][1] != pods)
+        naive[node] = [cpu / 4, pods]
+    rows, column = np.array(told, dtype=np.int64).reshape(-1, 3), np.ones((3, 2))
+    found = put_amounts(rows[:, 0].copy(), rows[:, 1:].copy(), np.array([[4], [1]]), column)
+    if any(cpu % 4 for _, cpu, _ in told):
+        assert found == -1
+    else:
+        assert (found, column.tolist()) == (changed, naive)

@@ -12,14 +12,17 @@ from k8slab.simulation.timers import Timers
 DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integers(0, 9)), max_size=100)
 
 
-@given(st.lists(st.tuples(DUE, st.sampled_from([0, 1, 5, 6, 50])), max_size=6))
-def test_timers_come_by_time_and_then_by_row(rounds):
-    timers, naive = Timers(), []
-    for come, before_ns in rounds:
-        at, rows = np.array(come, dtype=np.int64).reshape(-1, 2).T.copy()
-        timers.put(at, rows)
-        naive = sorted([*naive, *(one for one in come if one[0] != NEVER)])
-        assert timers.next_ns == (naive[0][0] if naive else None)
-        due = [one for one in naive if one[0] < before_ns]
-        assert [tuple(one) for one in timers.take_before(before_ns).T.tolist()] == due
-        naive = naive[len(due) :]
+@given(st.lists(st.tuples(DUE, st.sets(st.integers(0, 9)), st.sampled_from([0, 1, 5, 6, 50])), max_size=6))
+def test_the_last_timers_of_rows_come_by_time_and_then_by_row(rounds):
+    timers, naive, ever = Timers(), {}, []
+    timers.extend(10)
+    for come, cancelled, before_ns in rounds:
+        timers.put(*np.array(come, dtype=np.int64).reshape(-1, 2).T.copy())
+        timers.cancel(np.array([*cancelled], dtype=np.int64))
+        naive |= {row: at for at, row in come} | dict.fromkeys(cancelled, NEVER)
+        ever += [at for at, _ in come if at != NEVER]
+        assert timers.next_ns == min(ever, default=None)
+        due = sorted((at, row) for row, at in naive.items() if at < before_ns)
+        assert list(zip(*timers.take_before(before_ns), strict=True)) == due
+        naive = {row: at for row, at in naive.items() if at >= before_ns}
+        ever = [at for at in ever if at >= before_ns]

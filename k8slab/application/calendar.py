@@ -181,7 +181,7 @@ class Calendar:
         now_ns = self._clock.now()
         with self._lock:
             for round_number in range(ROUNDS):
-                ran = [one for one in self._controllers if self._run(one, now_ns)]
+                ran = self._round(now_ns)
                 if not ran:
                     return round_number > 0
         raise StateConflict(
@@ -213,27 +213,24 @@ class Calendar:
             return False
         now_ns, before_ns = self._clock.now(), until_ns + 1
         rounds: Rounds | None = None
+        some_may_wait = nodes_may_join = True
         for one in self._controllers:
-            if one not in leaper.covers:
-                if getattr(one, "heeds_pods", True):
-                    return False
-                if one in self._far_sighted:
-                    continue
-                if one is self._patient and (rounds := self._patient.rounds(now_ns)) is not None:
-                    if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
-                        return False  # it acts whenever it is due, and is the first that is
-                    before_ns = min(before_ns, rounds.before_ns)
-                    continue
-                due_ns = one.next_ns(now_ns)
-                before_ns = before_ns if due_ns is None else min(before_ns, due_ns)
+            if one in leaper.covers:
+                continue
+            if getattr(one, "heeds_pods", True):
+                return False
+            nodes_may_join = nodes_may_join and not getattr(one, "heeds_nodes", True)
+            if one is self._patient and (rounds := self._patient.rounds(now_ns)) is not None:
+                if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
+                    return False  # it acts whenever it is due, and is the first that is
+                # Rounds say themselves what comes of pods that wait.
+                before_ns = min(before_ns, rounds.before_ns)
+                continue
+            some_may_wait = some_may_wait and not getattr(one, "heeds_waiting", False)
+            if one not in self._far_sighted and (due_ns := one.next_ns(now_ns)) is not None:
+                before_ns = min(before_ns, due_ns)
         if before_ns <= at_ns:
             return False
-        # Rounds say themselves what comes of pods that wait.
-        others = [one for one in self._controllers if rounds is None or one is not self._patient]
-        some_may_wait = not any(getattr(one, "heeds_waiting", False) for one in others)
-        nodes_may_join = not any(
-            getattr(one, "heeds_nodes", True) for one in self._controllers if one not in leaper.covers
-        )
         with self._lock:
             leapt = leaper.leap(
                 before_ns, self._far_sighted, some_may_wait=some_may_wait, nodes_may_join=nodes_may_join, rounds=rounds
@@ -242,10 +239,12 @@ class Calendar:
             self._patient.skip_rounds(self._clock.now())
         return leapt
 
-    @staticmethod
-    def _run(controller: ControllerPort, now_ns: int) -> bool:
-        at_ns = controller.next_ns(now_ns)
-        if at_ns is None or at_ns > now_ns:
-            return False
-        controller.run_once(now_ns)
-        return True
+    def _round(self, now_ns: int) -> list[ControllerPort]:
+        """Run each that is due when its turn comes; gives those."""
+        ran = []
+        for one in self._controllers:
+            at_ns = one.next_ns(now_ns)
+            if at_ns is not None and at_ns <= now_ns:
+                one.run_once(now_ns)
+                ran.append(one)
+        return ran

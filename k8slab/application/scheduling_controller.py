@@ -176,7 +176,7 @@ class SchedulingController:
     def helped_by_others_ever(self, pod_rows: Ints) -> Mask:
         """bool[n]: the same for as long as none but these come, and nodes are described as they are."""
         helped = self.helped_by_others_going(pod_rows)
-        if self.may_ever_help is not None and helped.any():
+        if self.may_ever_help is not None and np.count_nonzero(helped):
             helped &= self.may_ever_help(pod_rows)
         return helped
 
@@ -192,7 +192,7 @@ class SchedulingController:
     def next_ns(self, now_ns: int) -> int | None:
         if self._state.version != self._seen:
             return now_ns
-        return self._leftover_ns() if len(self._waiting) else None
+        return self._leftover_ns() if len(self._waiting.rows) else None
 
     def run_once(self, now_ns: int) -> None:
         changes, version = self._state.changes(self._seen), self._state.version
@@ -206,7 +206,7 @@ class SchedulingController:
             self._with_those_who_wait(fresh, changes, now_ns)
         # Those who were refused before another got his node, or lost a promise or his room, hear of it in the next
         # round of this instant.
-        again = self._helped or (self._waiting.social.any() and _gathers(self._state.changes(version)))
+        again = self._helped or (np.count_nonzero(self._waiting.social) and _gathers(self._state.changes(version)))
         self._seen = version if again else self._state.version
 
     # -- who is tried ----------------------------------------------------------------
@@ -221,8 +221,7 @@ class SchedulingController:
     def _still_wait(self, rows: Ints) -> Ints:
         """Those of these pods that wait for a node, each once, in the order they came."""
         if len(rows) > 1:
-            _, first = np.unique(rows, return_index=True)
-            rows = rows[np.sort(first)]
+            rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
         return np.asarray(rows[self._needs_a_node(rows)])
 
     def _needs_a_node(self, rows: Ints) -> Mask:
@@ -239,7 +238,7 @@ class SchedulingController:
     def _in_turn(self, fresh: Ints) -> Ints:
         """Pods that nobody refused yet: higher priority first, then in the order they came."""
         self._sequence += len(fresh)
-        return fresh if len(fresh) == 1 else fresh[np.argsort(-self._priority(fresh), kind="stable")]
+        return fresh if len(fresh) == 1 else fresh[(-self._priority(fresh)).argsort(kind="stable")]
 
     def _priority(self, rows: Ints) -> Ints:
         return self._state.pod_priority[rows].astype(np.int64)
@@ -313,7 +312,7 @@ class SchedulingController:
         return np.asarray(tick - self._waiting.since_ns > LEFTOVER_AFTER_NS)
 
     def _leftover_ns(self) -> int:
-        past = int(self._waiting.since_ns[0]) + LEFTOVER_AFTER_NS
+        past = self._waiting.since_ns.item(0) + LEFTOVER_AFTER_NS
         return (past // LEFTOVER_EVERY_NS + 1) * LEFTOVER_EVERY_NS
 
     # -- trying ------------------------------------------------------------------------

@@ -242,6 +242,8 @@ class WorkloadController:
     def next_ns(self, now_ns: int) -> int | None:
         if self._dirty or self._state.version != self._seen:
             return now_ns
+        if not (self._starts or self._again):
+            return self._retry_ns
         times = [start for start, _ in self._starts[:1]]
         if self._retry_ns is not None:
             times.append(self._retry_ns)
@@ -268,7 +270,7 @@ class WorkloadController:
         for change in self._state.changes(self._seen):
             if change.verb in _ENDS:
                 owners = owner_of[change.pod_rows]
-                if (owners >= 0).any():
+                if np.count_nonzero(owners >= 0):
                     self._dirty.update(np.unique(owners[owners >= 0]).tolist())
                     self._count_ends(change, owners)
             elif change.verb in _NODES:

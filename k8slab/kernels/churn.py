@@ -191,6 +191,23 @@ def rescore(nodes, board):
         rescore_one(board, nodes[i], scratch)
 
 
+@borrowing_kernel
+def put_amounts(nodes, amounts, units, column):
+    """Write these nodes' amounts into a column of the board; gives how many changed, -1 if one isn't in whole units.
+
+    nodes : int64[n]; amounts : int64[n, R]; units : int64[R, 1]; column : float64[N, R], of no use after -1
+    """
+    changed = 0
+    for i in range(nodes.shape[0]):
+        for r in range(amounts.shape[1]):
+            if amounts[i, r] % units[r, 0]:
+                return -1
+            amount = np.float64(amounts[i, r] // units[r, 0])
+            changed += column[nodes[i], r] != amount
+            column[nodes[i], r] = amount
+    return changed
+
+
 @inlined_kernel
 def best_node(board, c, draw):
     """One of the best nodes for a class, -1 if it fits nowhere: the lowest row, or what `draw` in [0, 1) picks.

@@ -341,9 +341,15 @@ def _desk_for(course, told):
     )
 
 
+@borrowing_kernel
+def _outcome(stop_ns, count):
+    return stop_ns, count[TOLD], count[WAITS], count[SEQUENCE], count[TRIES], count[REFUSED], count[NODES]
+
+
 @kernel
 def live(course, board, rows, draws, told, line, refused_ns, refused):
-    """Live through a course; gives Desk.counts, and the first instant that wasn't, as something else would follow.
+    """Live through a course; gives the first instant that wasn't, as something else would follow, and of Desk.counts
+    TOLD, WAITS, SEQUENCE, TRIES, REFUSED and NODES.
 
     Within an instant nodes come; pods end, by row; then others come; then the scheduler tries them, and if some
     ended or nodes came those that wait as well.
@@ -363,16 +369,16 @@ def live(course, board, rows, draws, told, line, refused_ns, refused):
         stop_ns = min(min(course.before_ns, late_ns), _batch_ns(course.rounds.batches, count[WAITS]))
         stop_ns = min(stop_ns, _looked_until(min(now_ns, stop_ns), course.rounds, count))
         if now_ns >= stop_ns:
-            return count, stop_ns
-        first_told = count[TOLD]
+            return _outcome(stop_ns, count)
+        first_told, nodes = count[TOLD], count[NODES]
         _join_due(now_ns, course, board, rows, scratch, desk, told)
         _end_due(now_ns, course, board, rows, scratch, desk, told)
         sequence = count[SEQUENCE]
         _gather(now_ns, course, rows, desk, told, line)
         refusals = _try(now_ns, first_told, course, board, rows, draws, scratch, desk, told)
         if refusals < 0:
-            count[SEQUENCE] = sequence
-            return count, now_ns
+            count[SEQUENCE], count[NODES] = sequence, nodes
+            return _outcome(now_ns, count)
         count[TRIES] += count[BATCH]
         _start(now_ns, course, desk)
         kept = count[WAITS] if count[FREED] == 0 else 0

@@ -59,10 +59,8 @@ class Joins(NamedTuple):
     allowed: Mask
 
 
-def no_joins() -> Joins:
-    """No node comes."""
-    none = np.zeros(0, dtype=np.int64)
-    return Joins(none, none, none, np.zeros((0, 0), dtype=np.bool_))
+_NONE: Final = np.zeros(0, dtype=np.int64)
+NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bool_))
 
 
 class Rules(NamedTuple):
@@ -98,7 +96,7 @@ class Batches(NamedTuple):
     times: Ints
 
 
-NO_BATCHES: Final = Batches(0, 0, 0, np.zeros(0, dtype=np.int64))
+NO_BATCHES: Final = Batches(0, 0, 0, _NONE)
 
 
 class Rounds(NamedTuple):
@@ -121,7 +119,7 @@ class Rounds(NamedTuple):
     batches: Batches = NO_BATCHES
 
 
-NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), np.zeros(0, dtype=np.int64))
+NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _NONE)
 
 
 class Told(NamedTuple):

@@ -42,12 +42,14 @@ def pop(heap, size):
 
 
 @borrowing_kernel
-def put(heap, size, at_ns, rows):
+def put(heap, size, due_ns, at_ns, rows):
     """These as well, but for those that are due never; gives how many there are then.
 
-    heap : int64[2, room], the first `size` are it. at_ns, rows : int64[n]
+    heap : int64[2, room], the first `size` are it. due_ns : int64[P], of each row the timer that counts.
+    at_ns, rows : int64[n]
     """
     for i in range(rows.shape[0]):
+        due_ns[rows[i]] = at_ns[i]
         if at_ns[i] != NEVER:
             heap[0, size], heap[1, size] = at_ns[i], rows[i]
             rise(heap, size)
@@ -56,9 +58,17 @@ def put(heap, size, at_ns, rows):
 
 
 @borrowing_kernel
-def take_before(heap, size, before_ns):
-    """All that are due before this instant go behind the others, the earliest last; gives how many are left."""
+def take_before(heap, size, due_ns, before_ns, taken):
+    """Take all that are due before this instant; gives how many are left, and how many of them counted.
+
+    taken : int64[2, room], filled with the latter, in order
+    """
+    count = 0
     while size > 0 and heap[0, 0] < before_ns:
+        at_ns, row = heap[0, 0], heap[1, 0]
+        if due_ns[row] == at_ns:
+            taken[0, count], taken[1, count], due_ns[row] = at_ns, row, NEVER
+            count += 1
         size -= 1
         pop(heap, size)
-    return size
+    return size, count

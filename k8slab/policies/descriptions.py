@@ -28,7 +28,7 @@ def is_blind(policy: Policy, pods: PodColumns) -> bool:
 
 def description(nodes: NodeColumns, row: int, blind: bool) -> Any:
     """A key that is equal for nodes of which static filters say the same."""
-    words = int(nodes.state[row]), bool(nodes.alive[row]), int(nodes.taints.codes[row]), int(nodes.images.codes[row])
+    words = nodes.state.item(row), nodes.alive.item(row), nodes.taints.codes.item(row), nodes.images.codes.item(row)
     if blind:
         return words
     labels = tuple(int(column.codes[row]) for column in nodes.labels.values())

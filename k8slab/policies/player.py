@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.node_template import NodeTemplate, columns_of
 from k8slab.domain.ports import Change, ClusterStatePort
-from k8slab.kernels.course_columns import Course, Lived, Told
-from k8slab.policies.compiled import Problem, grouped, in_units, pair_of, sites
+from k8slab.kernels.course_columns import Course, Ends, Joins, Lived, Pods, Told
+from k8slab.policies.compiled import Problem, grouped, pair_of, sites
 from k8slab.policies.crowding import Crowding
 from k8slab.policies.descriptions import description, heeds_others, is_blind, labels_asked, verdicts
 from k8slab.policies.engine import may_look_node_by_node
@@ -54,9 +56,9 @@ class _Table:
              go nowhere here
     raised : what is added to the score of all nodes, so that none that is liked less is below 0
     soft   : classes that are to be spread softly, which compares nodes as well; None for none
-    known  : how a node was described -> bool[S], int64[S], see descriptions.verdicts: nodes that come and go are as
+    known  : how a node was described -> bool[C], int64[C], see descriptions.verdicts: nodes that come and go are as
              they were
-    templates : of nodes that will come -> bool[C], int64[C], the same
+    templates : of nodes that will come -> the same
     """
 
     store: Board
@@ -77,18 +79,31 @@ class _Table:
     known: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
     templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
 
-    def add(self, rows: Ints, allocatable: Floats) -> bool:
-        """Nodes that came, of which only allocatable float64[n, R] is known yet; False if there is no room."""
-        first, stop = len(self.rows), len(self.rows) + len(rows)
-        if stop > len(self.store.allocatable) or (allocatable > self.board.largest).any():
+    @cached_property
+    def lone(self) -> Mask | None:
+        """bool[K]: classes that the board alone decides on; None if all are."""
+        lone = ~self.odd if self.soft is None else ~self.odd & ~self.soft.classes
+        return None if lone.all() else lone
+
+    def put(self, places: Ints, amounts: Ints, column: Floats) -> int:
+        """Write int64[n, R] into a column of the board: see kernels.churn.put_amounts."""
+        changed: int = kernels.churn.put_amounts(places, np.ascontiguousarray(amounts), self.units, column)
+        return changed
+
+    def add(self, rows: Ints, allocatable: Ints) -> bool:
+        """Nodes that came, ascending, of which only allocatable int64[n, R] is known yet; False if they don't fit."""
+        first, stop, has = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
+        places = np.arange(first, stop)
+        if stop > len(has) or self.put(places, allocatable, has) < 0:
             return False
-        self.store.allocatable[first:stop] = allocatable
+        if np.count_nonzero(has[first:stop] > self.board.largest):
+            return False
         self.rows = np.concatenate([self.rows, rows])
-        missing = int(rows.max()) + 1 - len(self.place)
+        missing = rows.item(-1) + 1 - len(self.place)
         if missing > 0:
             # Nodes come one by one.
             self.place = np.concatenate([self.place, np.full(max(missing, len(self.place)), -1)])
-        self.place[rows] = np.arange(first, stop)
+        self.place[rows] = places
         self.board = _first_of(self.store, stop)
         return True
 
@@ -133,7 +148,7 @@ class Player:
         self._able = policy.checks_fit
         self._promised = state.node_columns().nominated is not None
         self._read = state.version
-        self._ahead: Ints = np.zeros(0, dtype=np.int64)
+        self._ahead: set[int] = set()
         self._crowding = Crowding(state)
 
     @property
@@ -147,9 +162,9 @@ class Player:
         """int64[.]: a node row for each of these waiting pods, decided one after another; -1 where none fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
         classes = self._ready_for(rows)
-        chosen = None if classes is None or self._filled.odd[classes].any() else self._place(rows, classes)
+        chosen = None if classes is None or np.count_nonzero(self._filled.odd[classes]) else self._place(rows, classes)
         if chosen is None:
-            self._ahead = np.zeros(0, dtype=np.int64)
+            self._ahead.clear()
             return self._placer.place(rows)
         return chosen
 
@@ -160,8 +175,6 @@ class Player:
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
         """As `place`, by the table; None where a score has rules for some node that it doesn't know."""
-        from k8slab.kernels.churn import place_each
-
         table, promises = self._filled, self._promises(rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and table.soft.classes[classes].any():
@@ -173,17 +186,15 @@ class Player:
                 return None
             place_spread(classes, table.column, rows, table.board, table.rows, spreads, self._draws, promises, chosen)
         else:
-            place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
+            kernels.churn.place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # What the state isn't told of must be read from it again.
-        self._ahead = np.unique(np.concatenate([self._ahead, chosen[placed]]))
+        self._ahead.update(chosen[placed].tolist())
         return chosen
 
     def _promises(self, rows: Ints) -> Promises | None:
         """What nodes keep for pods that they were promised to, while these have their turn; None where nobody was."""
-        from k8slab.kernels.churn import Promises
-
         if not self._somebody_was_promised():
             return None
         state, table = self._state, self._filled
@@ -193,7 +204,7 @@ class Player:
         held, _, _ = Crowd(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         ranks = state.pod_priority.astype(np.int64)
         kept, shut = np.zeros_like(table.board.requested), np.zeros(len(pods), dtype=np.int32)
-        return Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut)
+        return kernels.churn.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut)
 
     def _somebody_was_promised(self) -> bool:
         self._promised = self._promised and bool((self._state.pod_nominated >= 0).any())
@@ -201,57 +212,50 @@ class Player:
 
     def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
         """What comes of a course; None where a Placer decides. See simulation.stretch.PlayerPort."""
-        from k8slab.kernels.course import NODES, REFUSED, SEQUENCE, TOLD, TRIES, WAITS, live
-
-        come, end = len(course.pods.row), len(course.ends.row)
         kinds = self._ready_for(np.concatenate([course.pods.row, course.ends.row]))
         if kinds is None or self._somebody_was_promised():
             return None
         table, coming, there = self._filled, len(course.at_ns), len(self._filled.rows)
-        # That the table knows no node for an odd pod means nothing: its instant isn't to be lived through.
-        columns = table.column[kinds]
-        lone = ~table.odd[kinds[:come]]
-        if table.soft is not None:
-            lone &= ~table.soft.classes[kinds[:come]]
-        allowed = self._announce(course.joins.row, templates)
-        if allowed is None:
+        joins = self._announce(course.joins, templates) if templates else course.joins
+        if joins is None:
             return None
-        course = course._replace(
-            pods=course.pods._replace(
-                kind=columns[:come], may_wait=course.pods.may_wait & lone, may_go=course.pods.may_go & lone
-            ),
-            ends=course.ends._replace(kind=columns[come:], node=table.place[course.ends.node]),
-            joins=course.joins._replace(node=table.place[course.joins.row], allowed=allowed),
-        )
         # Each may end; those who come may be told of coming, being bound and ending, those who wait of the last two.
-        most = end + coming + 2 * come + len(templates)
+        most = len(course.ends.row) + coming + 2 * len(course.pods.row) + len(templates)
         told = Told(_numbers(most), np.empty(most, dtype=np.int8), _numbers(most), _numbers(most))
-        line = np.concatenate([course.line, _numbers(coming)])
         refused_ns, refused = _numbers(coming), _numbers(coming)
-        count, before_ns = live(course, table.board, table.rows, self._draws, told, line, refused_ns, refused)
-        if len(templates):
-            table.keep(there + int(count[NODES]))
-        many, first = slice(count[TOLD]), slice(count[REFUSED])
-        return Lived(
-            Told(told.at_ns[many], told.verb[many], told.pod[many], told.node[many]), int(before_ns),
-            line[: count[WAITS]], int(count[SEQUENCE]), int(count[TRIES]), refused_ns[first], refused[first],
-        )  # fmt: skip
+        line = np.concatenate([course.line, refused])
+        before_ns, rows, waiting, sequence, tried, new, joined = kernels.course.live(
+            self._on_table(course, kinds, joins), table.board, table.rows, self._draws, told, line, refused_ns, refused
+        )
+        if joined < len(templates):
+            table.keep(there + joined)
+        told = Told(told.at_ns[:rows], told.verb[:rows], told.pod[:rows], told.node[:rows])
+        return Lived(told, before_ns, line[:waiting], sequence, tried, refused_ns[:new], refused[:new])
 
-    def _announce(self, rows: Ints, templates: Sequence[NodeTemplate]) -> Mask | None:
-        """bool[J, C]: who may use these nodes once they are there; None, and nothing is done, if that can't be told."""
+    def _on_table(self, course: Course, kinds: Ints, joins: Joins) -> Course:
+        """By the table's numbers of classes and nodes. kinds : of those that come or wait, then of those that end"""
+        before_ns, at_ns, pods, ends, line, sequence, rules, _, rounds = course
+        table, come = self._filled, len(pods.row)
+        columns = table.column[kinds]
+        pods = Pods(pods.row, columns[:come], *pods[2:])
+        if table.lone is not None:
+            # That the table knows no node for an odd pod means nothing: its instant isn't to be lived through.
+            lone = table.lone[kinds[:come]]
+            pods = pods._replace(may_wait=pods.may_wait & lone, may_go=pods.may_go & lone)
+        ends = Ends(ends.at_ns, ends.row, columns[come:], table.place[ends.node])
+        return Course(before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds)
+
+    def _announce(self, joins: Joins, templates: Sequence[NodeTemplate]) -> Joins | None:
+        """With their places on the table and who may use them; None, and nothing is done, if that can't be told."""
         table = self._filled
-        none = np.zeros((0, table.board.allowed.shape[1]), dtype=np.bool_)
-        if not templates:
-            return none
-        told = [self._verdict(template) for template in templates]
-        has = np.stack([template.allocatable for template in templates], axis=1)
-        known = [verdict for verdict in told if verdict is not None]
-        odd = len(known) < len(told) or self._has_users_scores or bool((has % table.units).any())
-        if odd or not table.add(rows, in_units(has, table.units).T):
+        known = [verdict for verdict in map(self._verdict, templates) if verdict is not None]
+        has = np.array([template.allocatable for template in templates])
+        if len(known) < len(templates) or not self._add(joins.row, has):
             return None
+        places = table.place[joins.row]
         if len(table.board.liked):
-            table.board.liked[table.place[rows]] = [liked for _, liked in known]
-        return np.array([allowed for allowed, _ in known])
+            table.board.liked[places] = [liked for _, liked in known]
+        return Joins(joins.at_ns, joins.row, places, np.array([allowed for allowed, _ in known]))
 
     def _verdict(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
         """bool[C], int64[C]: what classes think of an empty node of a template; None if that can't be told of it."""
@@ -261,17 +265,19 @@ class Player:
             if told is None:
                 return None
             allowed, liked = told
-            table.templates[template] = allowed[0, table.site] & ~table.shut, liked[0, table.site]
+            table.templates[template] = allowed[0], liked[0]
         return table.templates[template]
 
     def _judge(self, nodes: NodeColumns) -> tuple[Mask, Ints] | None:
-        """bool[n, S], int64[n, S]: what is said of nodes that are new to the table; None if it has to be made anew."""
+        """bool[n, C], int64[n, C]: what is said of nodes that are new to the table; None if it has to be made anew."""
         table, snapshot = self._filled, Snapshot(nodes, self._filled.pods)
         if not may_look_node_by_node(self._policy, snapshot):
             return None
         allowed, liked, compares = verdicts(self._policy, snapshot, table.samples)
         fits = not liked.any() if not len(table.board.liked) else liked.min(initial=0) + table.raised >= 0
-        return (allowed, liked) if fits and table.shut[compares[table.site]].all() else None
+        if not (fits and table.shut[compares[table.site]].all()):
+            return None
+        return allowed[:, table.site] & ~table.shut, liked[:, table.site]
 
     def settle(self) -> None:
         """The state was told of all that was lived through."""
@@ -288,7 +294,8 @@ class Player:
         """int64[n] the class of each of these pods, with the table in step; None where a Placer has to decide."""
         if not self._able:
             return None
-        self._sync()
+        if self._ahead or self._read != self._state.version:
+            self._sync()
         classes = self._known(rows)
         if self._table is None:
             self._build()
@@ -297,34 +304,37 @@ class Player:
     def _sync(self) -> None:
         changes = self._state.changes(self._read)
         self._read += len(changes)
-        updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
-        for rows in updated:
-            self._class_of[rows[rows < len(self._class_of)]] = -1
-            if not set(self._sample).isdisjoint(rows.tolist()):
-                self._forget_classes()
-        if updated:
-            self._hear_of_specs()
-        self._promised |= any(change.verb == "NOMINATED" for change in changes)
+        verbs = {change.verb for change in changes}
+        if "POD_UPDATED" in verbs:
+            self._renumber(np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"]))
+        self._promised |= "NOMINATED" in verbs
         if self._table is None:
             return
-        touched = {*self._ahead.tolist(), *_nodes_of(changes)}
-        self._ahead = self._ahead[:0]
-        described = _nodes_of(change for change in changes if change.verb in _DESCRIBES)
-        if described:
-            come = _as_rows(_nodes_of(change for change in changes if change.verb == "NODE_ADDED"))
-            if (len(come) and not self._add(come)) or not self._describe(_as_rows(described)):
-                self._table = None
-        if touched and self._table is not None:
-            self._score(_as_rows(touched), resized=bool(described))
+        touched, self._ahead = self._ahead | _nodes_of(changes), set()
+        in_step = verbs.isdisjoint(_DESCRIBES) or self._hear_of_nodes(changes)
+        if not in_step or (touched and not self._score(_as_rows(touched))):
+            self._table = None
 
-    def _add(self, rows: Ints) -> bool:
-        """Nodes that came get a place in the table; False if it has to be made anew."""
-        table, has = self._filled, self._state.allocatable[:, rows]
-        if self._has_users_scores or (has % table.units).any():
+    def _renumber(self, rows: Ints) -> None:
+        """These pods may be of another class."""
+        self._class_of[rows[rows < len(self._class_of)]] = -1
+        if not set(self._sample).isdisjoint(rows.tolist()):
+            self._forget_classes()
+        self._hear_of_specs()
+
+    def _hear_of_nodes(self, changes: Sequence[Change]) -> bool:
+        """Nodes came, went or are described otherwise; False if the table has to be made anew."""
+        come = _as_rows(_nodes_of(change for change in changes if change.verb == "NODE_ADDED"))
+        if len(come) and not self._add(come, self._state.allocatable.T[come]):
             return False
-        return table.add(rows, in_units(has, table.units).T)
+        described = _as_rows(_nodes_of(change for change in changes if change.verb in _DESCRIBES))
+        return self._describe(described) and self._resize(described)
 
-    @property
+    def _add(self, rows: Ints, allocatable: Ints) -> bool:
+        """Nodes that come get a place in the table; False if it has to be made anew for them."""
+        return not self._has_users_scores and self._filled.add(rows, allocatable)
+
+    @cached_property
     def _has_users_scores(self) -> bool:
         return any(isinstance(score, UserScore) for score, _ in self._policy.scores)
 
@@ -336,20 +346,15 @@ class Player:
         self._numbered = 0
         self._table = None
 
-    def _score(self, nodes: Ints, *, resized: bool) -> None:
-        """Read what these nodes hold from the state, and what they have where it may be another; and score them."""
-        from k8slab.kernels.churn import rescore
-
-        table, places = self._filled, self._filled.place[nodes]
-        holds, nonzero = self._charged(nodes)
-        odd = (holds % table.units).any() or (nonzero % table.units).any()
-        if odd or (resized and not self._resize(nodes, places)):
-            self._table = None
-            return
-        table.board.requested[places] = in_units(holds, table.units).T
-        if len(table.board.nonzero):
-            table.board.nonzero[places] = in_units(nonzero, table.units).T
-        rescore(places, table.board)
+    def _score(self, nodes: Ints) -> bool:
+        """Read what these nodes hold from the state, and score them; False if the table has to be made anew."""
+        table = self._filled
+        board, places = table.board, table.place[nodes]
+        for amounts, column in zip(self._charged(nodes), (board.requested, board.nonzero), strict=True):
+            if len(column) and table.put(places, amounts.T, column) < 0:
+                return False
+        kernels.churn.rescore(places, board)
+        return True
 
     def _charged(self, nodes: Ints) -> tuple[Ints, Ints]:
         """int64[R, n] each: nodes' requested and NonZeroRequested; twice the same where no pod tells them apart.
@@ -366,14 +371,12 @@ class Player:
                 amounts[:, place] += extra.sum(axis=0)
         return holds, nonzero
 
-    def _resize(self, nodes: Ints, places: Ints) -> bool:
+    def _resize(self, nodes: Ints) -> bool:
         """Read what these nodes have; False if the table has to be made anew."""
-        table, has = self._filled, self._state.allocatable[:, nodes]
-        if (has % table.units).any():
+        table, board = self._filled, self._filled.board
+        changes = table.put(table.place[nodes], self._state.allocatable.T[nodes], board.allocatable)
+        if changes < 0:
             return False
-        board, now_has = table.board, in_units(has, table.units).T
-        changes = bool((board.allocatable[places] != now_has).any())
-        board.allocatable[places] = now_has
         if changes and (board.allocatable.max(axis=0, initial=0.0) != board.largest).any():
             # The largest node is no longer as large as the scores think that measure by it.
             largest = np.maximum(board.allocatable.max(axis=0, initial=0.0), table.gone)
@@ -383,18 +386,17 @@ class Player:
     def _describe(self, rows: Ints) -> bool:
         """Ask the filters of these nodes again; False if a score has come to tell nodes apart that didn't."""
         table, columns = self._filled, self._state.node_columns()
-        told = [description(columns, row, table.blind) for row in rows.tolist()]
-        new = np.array([one not in table.known for one in told], dtype=np.bool_)
-        if new.any():
-            judged = self._judge(columns.take(rows[new]))
+        told = {row: description(columns, row, table.blind) for row in rows.tolist()}
+        new = {row: one for row, one in told.items() if one not in table.known}
+        if new:
+            judged = self._judge(columns.take(np.array([*new])))
             if judged is None:
                 return False
-            for place, allowed, liked in zip(np.flatnonzero(new).tolist(), *judged, strict=True):
-                table.known[told[place]] = allowed, liked
-        places = table.place[rows]
-        table.board.allowed[places] = np.array([table.known[one][0] for one in told])[:, table.site] & ~table.shut
-        if len(table.board.liked):
-            table.board.liked[places] = np.array([table.known[one][1] for one in told])[:, table.site]
+            table.known.update(zip(new.values(), zip(*judged, strict=True), strict=True))
+        for row, one in told.items():
+            table.board.allowed[table.place[row]], liked = table.known[one]
+            if len(table.board.liked):
+                table.board.liked[table.place[row]] = liked
         return True
 
     def _hear_of_specs(self) -> None:
@@ -421,7 +423,7 @@ class Player:
             self._number(new[self._state.pod_node[new] < 0])
             self._numbered = there
         classes = self._class_of[rows]
-        if (classes < 0).any():
+        if np.count_nonzero(classes < 0):
             self._number(rows[classes < 0])
             classes = self._class_of[rows]
         return classes
@@ -444,8 +446,6 @@ class Player:
 
     def _build(self) -> None:
         """A table of all nodes for all classes so far."""
-        from k8slab.kernels.churn import rescore
-
         sample = np.array(self._sample, dtype=np.int64)
         nodes = replace(self._state.node_columns(), nominated=None)
         snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
@@ -476,7 +476,7 @@ class Player:
         board.bonus[:] += problem.bonus[here]
         if len(board.liked):
             board.liked[:] = liked[here][:, where]
-        rescore(np.arange(len(here)), board)
+        kernels.churn.rescore(np.arange(len(here)), board)
         place = np.full(problem.nodes, -1, dtype=np.int64)
         place[here] = np.arange(len(here))
         gone = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
@@ -484,7 +484,7 @@ class Player:
             store, board, here, place, gone, snapshot.pods, where, samples, problem.units,
             is_blind(self._policy, snapshot.pods), column.astype(np.int64), shut, odd, raised, soft,
         )  # fmt: skip
-        self._ahead = self._ahead[:0]
+        self._ahead.clear()
 
     def __repr__(self) -> str:
         return f"<Player {self._policy.name}: by {self.path}, {len(self._sample):,} classes>"

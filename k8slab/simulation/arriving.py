@@ -32,7 +32,7 @@ class Arrivals:
 
     def ahead(self, before_ns: int) -> tuple[Ints, Ints]:
         """int64[n] twice: the instants and rows of those who come before an instant and aren't there yet."""
-        last = int(np.searchsorted(self._at, before_ns))
+        last = self._at.searchsorted(before_ns)
         return self._at[self._next : last], self._rows[self._next : last]
 
     def advance(self, count: int) -> None:

@@ -35,8 +35,7 @@ class Starts(NamedTuple):
 class Kubelets:
     """A pod runs from its binding, or its last restart, for its lifetime; then it has succeeded.
 
-    On a node that is down nothing ends, nor becomes ready: its pods are lost, though nobody was told. Timers
-    are a column, ends_ns; what is set may be old ones, which count no longer.
+    On a node that is down nothing ends, nor becomes ready: its pods are lost, though nobody was told.
     """
 
     name = "kubelets"
@@ -45,7 +44,6 @@ class Kubelets:
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
         self._lifetime = Column(np.int64, fill=NEVER)
-        self._ends = Column(np.int64, fill=NEVER)
         self._timers = Timers()
         self._is_down = Column(np.bool_)
         self._any_down = False
@@ -82,7 +80,7 @@ class Kubelets:
         self._catch_up()
         self._mark(node_rows, True)
         pods = self._pods_on(node_rows)
-        self._ends.view[pods] = NEVER
+        self._timers.cancel(pods)
         ready_ns = self._state.pod_ready_ns[pods]
         self._never_ready(pods[(ready_ns > now_ns) & (ready_ns < NEVER)])
 
@@ -96,7 +94,7 @@ class Kubelets:
     def stop(self, pod_rows: Ints, now_ns: int) -> None:
         """These pods' containers ended before their time: they run for their lifetime anew when they are restarted."""
         self._catch_up()
-        self._ends.view[pod_rows] = NEVER
+        self._timers.cancel(pod_rows)
 
     def down(self, node_rows: npt.NDArray[Any]) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these nodes are down; none where there is no node."""
@@ -131,20 +129,14 @@ class Kubelets:
     def take_before(self, before_ns: int) -> tuple[tuple[Ints, Ints], int]:
         """((when, who) of the next that end, and the instant before which that is all): no pod of a workload is among
         them, as its end concerns others. They are this loop's no longer."""
-        found = self._timers.take_before(before_ns)
-        found = found[:, self._ends.view[found[1]] == found[0]]
-        # One that was started twice in an instant has two timers, which are neighbours here.
-        again = (found[0, 1:] == found[0, :-1]) & (found[1, 1:] == found[1, :-1])
-        found = found[:, np.append(True, ~again)[: found.shape[1]]]
-        owned = self._state.pod_owner[found[1]] >= 0
-        if owned.any():
-            first = int(np.argmax(owned))
-            before_ns = int(found[0, first])
-            known = int(np.searchsorted(found[0], before_ns))
-            self.put_back(*found[:, known:])
-            found = found[:, :known]
-        self._ends.view[found[1]] = NEVER
-        return (found[0], found[1]), before_ns
+        at_ns, pods = self._timers.take_before(before_ns)
+        (owned,) = (self._state.pod_owner[pods] >= 0).nonzero()
+        if len(owned):
+            before_ns = int(at_ns[owned[0]])
+            known = at_ns.searchsorted(before_ns)
+            self.put_back(at_ns[known:], pods[known:])
+            at_ns, pods = at_ns[:known], pods[:known]
+        return (at_ns, pods), before_ns
 
     def foreseen(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> int:
         """When something first happens to one of these pods, that start then, before it ends; NEVER if nothing does."""
@@ -170,7 +162,6 @@ class Kubelets:
     def put_back(self, at_ns: Ints, pod_rows: Ints) -> None:
         """These pods end then."""
         self._grow()
-        self._ends.view[pod_rows] = at_ns
         self._timers.put(at_ns, pod_rows)
 
     def passed_over(self) -> None:
@@ -191,11 +182,10 @@ class Kubelets:
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()
-        at_ns, pods = self._timers.take_before(now_ns + 1)
-        if len(pods):
-            over = np.unique(pods[self._ends.view[pods] == at_ns])
-            self._ends.view[over] = NEVER
-            self._state.finish(over, _SUCCEEDED)
+        due_ns = self._timers.next_ns
+        if due_ns is not None and due_ns <= now_ns:
+            _, over = self._timers.take_before(now_ns + 1)
+            self._state.finish(np.sort(over), _SUCCEEDED)
             self._seen = self._state.version
 
     def _catch_up(self) -> None:
@@ -206,7 +196,7 @@ class Kubelets:
                 self._start(change.pod_rows, change.value)
             elif change.verb in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 self._grow()
-                self._ends.view[change.pod_rows] = NEVER
+                self._timers.cancel(change.pod_rows)
         self._seen = self._state.version
 
     def _start(self, pod_rows: Ints, at_ns: int) -> None:
@@ -216,7 +206,7 @@ class Kubelets:
             self._never_ready(pod_rows[lost])
             pod_rows = pod_rows[~lost]
         ends = at_ns + np.minimum(self._lifetime.view[pod_rows], NEVER - at_ns)
-        if at_ns < NEVER:
+        if at_ns < NEVER and self._watchers:
             self.started(pod_rows, np.full(len(pod_rows), at_ns), ends)
         self.put_back(ends, pod_rows)
 
@@ -225,9 +215,9 @@ class Kubelets:
             self._state.set_ready(pod_rows, NEVER)
 
     def _grow(self) -> None:
-        missing = self._state.pod_count - len(self._ends.view)
+        missing = self._state.pod_count - len(self._lifetime.view)
         if missing > 0:
-            self._ends.extend(missing)
+            self._timers.extend(missing)
             self._lifetime.extend(missing)
             self._begun.extend(missing)
 

@@ -16,7 +16,19 @@ from k8slab.domain.devices import asked_units, counts_devices
 from k8slab.domain.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.kernels.course_columns import ADDED, BOUND, JOINED, Course, Ends, Lived, Pods, Rounds, no_joins
+from k8slab.kernels.course_columns import (
+    ADDED,
+    BOUND,
+    JOINED,
+    NO_JOINS,
+    NO_ROUNDS,
+    Course,
+    Ends,
+    Joins,
+    Lived,
+    Pods,
+    Rounds,
+)
 from k8slab.simulation.arriving import Arrivals
 from k8slab.simulation.cloud import Cloud
 from k8slab.simulation.kubelets import Kubelets
@@ -95,55 +107,48 @@ class Stretch:
         rounds: Rounds | None = None,
     ) -> bool:
         """Live through all instants before this one; False, and nothing done, where that can't be done at once."""
-        if not self._quiet() or (len(self._scheduler.queue) and not some_may_wait):
-            return False
         now_ns = self._clock.now()
+        if not self._quiet(now_ns) or (self._scheduler.waiting and not some_may_wait):
+            return False
         starts_ns = self._workloads.next_ns(now_ns)
         before_ns = before_ns if starts_ns is None else min(before_ns, starts_ns)
         joining, before_ns = self._joins(before_ns, nodes_may_join)
         at, rows, before_ns = self._comes(before_ns)
-        lasting = self._kubelets.lifetime(rows)
-        if self._kubelets.watched:
-            before_ns = min(before_ns, self._kubelets.foreseen(rows, at, _ends_of(at, lasting)))
         due = [one.next_ns(now_ns) for one in beside]
         for one in beside:
             before_ns = one.look_ahead(now_ns, before_ns)
-        (ends_ns, ending), before_ns = self._kubelets.take_before(before_ns)
-        holding = self._minds_devices(ending)
-        if holding.any():
-            before_ns = min(before_ns, int(ends_ns[np.argmax(holding)]))
-        count, version = int(np.searchsorted(at, before_ns)), self._state.version
-        stop_ns = before_ns
+        ends, before_ns = self._ends(before_ns)
+        if len(at) and at.item(-1) >= before_ns:
+            at, rows = self._arrivals.ahead(before_ns)
+        stop_ns, version = before_ns, self._state.version
         joining = [one for one in joining if one[0] < before_ns]
-        if count or len(ending) or joining:
-            course = self._course(at[:count], rows[:count], lasting[:count], ends_ns, ending, before_ns, joining)
-            course.pods.may_wait[:] &= some_may_wait
-            course = course if rounds is None else course._replace(rounds=rounds)
-            lived = self._placer.live(course, [template for _, template in joining])
-            stop_ns = now_ns if lived is None else lived.before_ns
-            later = int(np.searchsorted(ends_ns, stop_ns))
-            self._kubelets.put_back(ends_ns[later:], ending[later:])
-            if lived is not None:
-                self._take(course, lived)
+        if len(rows) or len(ends.row) or joining:
+            pods, scheduler = self._pods(rows, some_may_wait), self._scheduler
+            course = Course(
+                before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
+                scheduler.rules(self._kubelets.nodes_down), self._as_columns(joining), rounds or NO_ROUNDS,
+            )  # fmt: skip
+            stop_ns = self._live(course, [template for _, template in joining])
         for one in beside:
             one.go_back(stop_ns)
         # Nothing, if the first instant is for the loops themselves.
         return self._state.version != version or due != [one.next_ns(now_ns) for one in beside]
 
-    def _quiet(self) -> bool:
+    def _quiet(self, now_ns: int) -> bool:
         """Whether every loop has nothing to do but what time brings."""
-        now_ns = self._clock.now()
-        loops = (self._kubelets, self._workloads, self._scheduler)
-        due = [loop.next_ns(now_ns) for loop in loops]
-        awake = any(at is not None and at <= now_ns for at in due)
-        queue = self._scheduler.queue
-        # What watches pods start can only say what comes of those that are bound as they come.
-        plain = not len(queue) or (not self._kubelets.watched and bool(queue.plain.all()))
-        return plain and not awake and self._kubelets.foreseeable
+        for loop in (self._kubelets, self._workloads, self._scheduler):
+            at_ns = loop.next_ns(now_ns)
+            if at_ns is not None and at_ns <= now_ns:
+                return False
+        plain = self._scheduler.queue.plain
+        if self._kubelets.watched:
+            # What watches pods start can only say what comes of those that are bound as they come.
+            return not len(plain) and self._kubelets.foreseeable
+        return bool(np.count_nonzero(plain) == len(plain))
 
     def _minds_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these pods take devices of their node, which are chosen when they are bound."""
-        if not self._has_devices or not self._state.node_devices.capacity.any():
+        if not self._state.node_devices.capacity.any():
             return np.zeros(len(rows), dtype=np.bool_)
         return asked_units(self._state.schema.names, self._state.pod_request[rows]) > 0
 
@@ -156,67 +161,73 @@ class Stretch:
         join_ns = self._cloud.next_ns(before_ns)
         return [], before_ns if join_ns is None else min(before_ns, join_ns)
 
+    def _as_columns(self, joining: Sequence[tuple[int, NodeTemplate]]) -> Joins:
+        if not joining:
+            return NO_JOINS
+        new = np.arange(self._state.node_count, self._state.node_count + len(joining))
+        return Joins(np.array([at_ns for at_ns, _ in joining]), new, new, NO_JOINS.allowed)
+
+    def _ordinary(self, rows: Ints, lasting: Ints) -> npt.NDArray[np.bool_]:
+        """bool[n]: a pod that ends in the instant it is bound is nothing for here, nor is one that takes devices."""
+        return (lasting > 0) & ~self._minds_devices(rows) if self._has_devices else lasting > 0
+
     def _comes(self, before_ns: int) -> tuple[Ints, Ints, int]:
-        """The next arrivals, and the instant before which they come."""
+        """The next arrivals, and the instant before which they may be lived through."""
         at, rows = self._arrivals.ahead(before_ns)
         if len(at) > MOST:
-            before_ns = int(at[MOST])
-        # A pod that ends in the instant it is bound is nothing for here, nor is one that takes devices.
-        odd = (self._kubelets.lifetime(rows[:MOST]) == 0) | self._minds_devices(rows[:MOST])
-        if odd.any():
-            before_ns = min(before_ns, int(at[np.argmax(odd)]))
-        count = int(np.searchsorted(at, before_ns))
-        return at[:count], rows[:count], before_ns
-
-    def _course(
-        self,
-        at: Ints,
-        rows: Ints,
-        lasting: Ints,
-        ends_ns: Ints,
-        ending: Ints,
-        before_ns: int,
-        joining: Sequence[tuple[int, NodeTemplate]],
-    ) -> Course:
-        """These who come and those who wait, these who end, and nodes that join."""
-        state, queue, come = self._state, self._scheduler.queue, len(rows)
-        refusals = since_ns = sequence = np.zeros(come, dtype=np.int64)
-        everybody, may_go = rows, np.ones(come, dtype=np.bool_)
-        if len(queue):
-            everybody = np.concatenate([rows, queue.rows])
-            lasting = np.concatenate([lasting, self._kubelets.lifetime(queue.rows)])
-            refusals = np.concatenate([refusals, queue.refusals])
-            since_ns = np.concatenate([since_ns, queue.since_ns])
-            sequence = np.concatenate([sequence, queue.sequence])
-            may_go = (state.pod_owner[everybody] < 0) & (lasting > 0) & ~self._minds_devices(everybody)
-        may_wait = ~self._scheduler.helped_by_others_ever(everybody)
+            return self._comes(int(at[MOST]))
+        lasting = self._kubelets.lifetime(rows)
+        ordinary = self._ordinary(rows, lasting)
+        if np.count_nonzero(ordinary) < len(rows):
+            return self._comes(int(at[ordinary.argmin()]))
         if self._kubelets.watched:
-            may_wait[:] = False
-        may_wait &= state.plain(everybody)
-        kind, priority = np.zeros(len(everybody), dtype=np.int64), state.pod_priority[everybody].astype(np.int64)
-        pods = Pods(
-            everybody, kind, lasting, priority, may_wait, may_go, refusals.copy(), since_ns.copy(), sequence.copy()
-        )
-        # Side by side, as a kernel is compiled once more for numbers that aren't.
-        ends_ns, ending = np.ascontiguousarray(ends_ns), np.ascontiguousarray(ending)
-        ends = Ends(ends_ns, ending, np.zeros(len(ending), dtype=np.int64), state.pod_node[ending].astype(np.int64))
-        rules = self._scheduler.rules(self._kubelets.nodes_down)
-        line = np.arange(come, len(everybody))
-        joins = no_joins()
-        if joining:
-            new, count = np.arange(state.node_count, state.node_count + len(joining)), len(joining)
-            joins = joins._replace(at_ns=np.array([one[0] for one in joining]), row=new, node=np.full(count, -1))
-        return Course(before_ns, at, pods, ends, line, self._scheduler.sequence, rules, joins)
+            before_ns = min(before_ns, self._kubelets.foreseen(rows, at, _ends_of(at, lasting)))
+        return at, rows, before_ns
+
+    def _ends(self, before_ns: int) -> tuple[Ends, int]:
+        """The next that end, taken from the kubelets, and the instant before which they may be lived through."""
+        (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
+        if self._has_devices:
+            before_ns = int(at_ns[self._minds_devices(rows)].min(initial=before_ns))
+        kind = np.zeros(len(rows), dtype=np.int64)
+        return Ends(at_ns, rows, kind, self._state.pod_node[rows].astype(np.int64)), before_ns
+
+    def _pods(self, coming: Ints, some_may_wait: bool) -> Pods:
+        """These who come, and those who wait."""
+        state, queue, come = self._state, self._scheduler.queue, len(coming)
+        rows = np.concatenate([coming, queue.rows])
+        lasting, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
+        kind, refusals, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
+        may_go = self._ordinary(rows, lasting)
+        if len(rows) > come:
+            refusals[come:], since_ns[come:], sequence[come:] = queue.refusals, queue.since_ns, queue.sequence
+            may_go &= state.pod_owner[rows] < 0
+        if some_may_wait and not self._kubelets.watched:
+            may_wait = state.plain(rows) & ~self._scheduler.helped_by_others_ever(rows)
+        else:
+            may_wait = np.zeros(len(rows), dtype=np.bool_)
+        priority = state.pod_priority[rows].astype(np.int64)
+        return Pods(rows, kind, lasting, priority, may_wait, may_go, refusals, since_ns, sequence)
+
+    def _live(self, course: Course, templates: Sequence[NodeTemplate]) -> int:
+        """Live through as much of it as can be; gives the first instant that wasn't."""
+        lived, ends = self._placer.live(course, templates), course.ends
+        stop_ns = self._clock.now() if lived is None else lived.before_ns
+        if len(ends.row) and ends.at_ns.item(-1) >= stop_ns:
+            later = ends.at_ns.searchsorted(stop_ns)
+            self._kubelets.put_back(ends.at_ns[later:], ends.row[later:])
+        if lived is not None and len(lived.told.at_ns):
+            self._take(course, lived)
+        return stop_ns
 
     def _take(self, course: Course, lived: Lived) -> None:
         """Tell the state and the loops what was done for them."""
         told, pods = lived.told, course.pods
-        if not len(told.at_ns):
-            return
+        verbs = told.verb.tobytes()
         if self._cloud is not None:
-            self._cloud.join_ahead(int(np.count_nonzero(told.verb == JOINED)))
-        self._state.play(told.at_ns, _VERBS[told.verb], told.pod, told.node, force=self._force)
-        self._clock.sleep_until(int(told.at_ns[-1]))
+            self._cloud.join_ahead(verbs.count(JOINED))
+        self._state.play(told.at_ns, _VERBS.take(told.verb), told.pod, told.node, force=self._force)
+        self._clock.sleep_until(told.at_ns.item(-1))
         self._placer.settle()
         bound = told.verb == BOUND
         at, rows = told.at_ns[bound], told.pod[bound]
@@ -224,13 +235,13 @@ class Stretch:
         runs = self._state.pod_node[rows] >= 0
         self._kubelets.put_back(ends[runs], rows[runs])
         self._kubelets.started(rows, at, ends)
-        self._arrivals.advance(int(np.count_nonzero(told.verb == ADDED)))
-        line, waiting = lived.line, Waiting()
-        if len(line):
+        self._arrivals.advance(verbs.count(ADDED))
+        line, waiting = lived.line, self._scheduler.queue
+        if len(line) or len(waiting):
+            social = np.zeros(len(line), dtype=np.bool_)
             waiting = Waiting(
-                pods.row[line], pods.sequence[line], pods.refusals[line], pods.since_ns[line],
-                np.ones(len(line), dtype=np.bool_),
-            )  # fmt: skip
+                pods.row[line], pods.sequence[line], pods.refusals[line], pods.since_ns[line], ~social, social
+            )
         self._scheduler.lived(waiting, lived.sequence, lived.tried, lived.refused_ns, pods.row[lived.refused])
         self._kubelets.passed_over()
         self._workloads.passed_over()

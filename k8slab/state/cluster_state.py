@@ -7,6 +7,7 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import VERBS
 from k8slab.errors import StateConflict
@@ -18,6 +19,7 @@ from k8slab.state.pod_verbs import PodVerbs
 # What `play` carries out, as its kernel numbers it.
 _KINDS: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
 _PLAYED: Final = np.array([_KINDS.get(verb, -1) for verb in VERBS], dtype=np.int8)
+_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VERBS])
 
 
 class ClusterState(NodeVerbs, PodVerbs):
@@ -61,26 +63,23 @@ class ClusterState(NodeVerbs, PodVerbs):
 
         Raises StateConflict for the first that isn't legal, and then nothing has changed.
         """
-        from k8slab.kernels.play import Cluster, play
-
         with self.lock:
-            assert (at_ns[1:] >= at_ns[:-1]).all(), "instants aren't sorted"
-            kinds = _PLAYED[verbs]
-            assert (kinds >= 0).all(), f"verbs {sorted({VERBS[v] for v in verbs[kinds < 0]})} can't be played"
-            columns = Cluster(
+            assert not np.count_nonzero(at_ns[1:] < at_ns[:-1]), "instants aren't sorted"
+            kinds = _PLAYED.take(verbs)
+            assert -1 not in kinds.tolist(), f"verbs {sorted({VERBS[v] for v in verbs[kinds < 0]})} can't be played"
+            columns = kernels.play.Cluster(
                 self._allocatable.whole, self._requested.whole, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
                 self.pod_runs_ns, self.pod_ready_ns, self.pod_unready_ns, self.pod_startup_ns,
             )  # fmt: skip
-            wrong = play(at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force)
+            wrong = kernels.play.play(at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force)
             if wrong >= 0:
                 raise StateConflict(
                     f"cannot play {VERBS[verbs[wrong]]} of pod row {pod_rows[wrong]} on node row {node_rows[wrong]} at "
                     f"{at_ns[wrong]:,} ns, after the {wrong:,} before it: the pod doesn't wait, isn't there, or the "
                     "node hasn't the room"
                 )
-            ended = np.where(kinds == 2, SUCCEEDED, 0)
-            self.journal.append_many(at_ns, verbs, pod_rows, node_rows, ended)
+            self.journal.append_many(at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
 
     def check(self) -> None:
         """Recompute every aggregate the slow way and assert that the columns agree."""
