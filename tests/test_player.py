@@ -378,3 +378,14 @@ def test_amounts_are_put_on_the_board_in_whole_units_or_refused(told):
         assert found == -1
     else:
         assert (found, column.tolist()) == (changed, naive)
+
+
+@pytest.mark.parametrize(("cpu", "resized", "node"), [(300, 700, -1), (400, 200, 0)])
+def test_a_pod_that_is_resized_in_place_leaves_others_what_it_leaves_now(cpu, resized, node):
+    state = Cluster.of(["a"], [[1000], [1000], [9]]).new_state()
+    rows = Workload.of(["x", "y", "z"], [[cpu, 1, 1]] * 3).add_to(state)
+    player = Player(policy("kube-default"), state)
+    state.bind(rows[:2], player.place(rows[:2]))
+    player.place(rows[:0])
+    state.update_pod(1, request=[resized, 1, 1])
+    assert player.place(rows[2:]).tolist() == [node]

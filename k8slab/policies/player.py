@@ -148,7 +148,8 @@ class Player:
         self._able = policy.checks_fit
         self._promised = state.node_columns().nominated is not None
         self._read = state.version
-        self._ahead: set[int] = set()
+        # Nodes to be read from the state again, whatever its journal says.
+        self._stale: set[int] = set()
         self._crowding = Crowding(state)
 
     @property
@@ -164,7 +165,7 @@ class Player:
         classes = self._ready_for(rows)
         chosen = None if classes is None or np.count_nonzero(self._filled.odd[classes]) else self._place(rows, classes)
         if chosen is None:
-            self._ahead.clear()
+            self._stale.clear()
             return self._placer.place(rows)
         return chosen
 
@@ -190,7 +191,7 @@ class Player:
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # What the state isn't told of must be read from it again.
-        self._ahead.update(chosen[placed].tolist())
+        self._stale.update(chosen[placed].tolist())
         return chosen
 
     def _promises(self, rows: Ints) -> Promises | None:
@@ -294,7 +295,7 @@ class Player:
         """int64[n] the class of each of these pods, with the table in step; None where a Placer has to decide."""
         if not self._able:
             return None
-        if self._ahead or self._read != self._state.version:
+        if self._stale or self._read != self._state.version:
             self._sync()
         classes = self._known(rows)
         if self._table is None:
@@ -310,13 +311,14 @@ class Player:
         self._promised |= "NOMINATED" in verbs
         if self._table is None:
             return
-        touched, self._ahead = self._ahead | _nodes_of(changes), set()
+        touched, self._stale = self._stale | _nodes_of(changes), set()
         in_step = verbs.isdisjoint(_DESCRIBES) or self._hear_of_nodes(changes)
         if not in_step or (touched and not self._score(_as_rows(touched))):
             self._table = None
 
     def _renumber(self, rows: Ints) -> None:
-        """These pods may be of another class."""
+        """These pods may be of another class, and hold more or less of their nodes, which the journal doesn't name."""
+        self._stale.update({*self._state.pod_node[rows].tolist()} - {-1})
         self._class_of[rows[rows < len(self._class_of)]] = -1
         if not set(self._sample).isdisjoint(rows.tolist()):
             self._forget_classes()
@@ -484,7 +486,7 @@ class Player:
             store, board, here, place, gone, snapshot.pods, where, samples, problem.units,
             is_blind(self._policy, snapshot.pods), column.astype(np.int64), shut, odd, raised, soft,
         )  # fmt: skip
-        self._ahead.clear()
+        self._stale.clear()
 
     def __repr__(self) -> str:
         return f"<Player {self._policy.name}: by {self.path}, {len(self._sample):,} classes>"
