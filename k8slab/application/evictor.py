@@ -127,6 +127,9 @@ class Evictor:
 
         known : pod row -> why it was refused before, which isn't told again; takes what is refused now
         """
+        if not self.budgets.budgets:
+            self.delete(pod_rows, reason, now_ns)
+            return np.ones(len(pod_rows), dtype=np.bool_)
         known = {} if known is None else known
         admitted = np.zeros(len(pod_rows), dtype=np.bool_)
         for place, row in enumerate(np.asarray(pod_rows, dtype=np.int64).tolist()):
@@ -195,14 +198,19 @@ class Evictor:
     # -- the loop --------------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
+        if not self._drains:
+            return self._ends[0][0] if self._ends else None
         times = [drain.next_ns for drain in self._drains.values()]
         if self._ends:
             times.append(self._ends[0][0])
         return min(times, default=None)
 
     def run_once(self, now_ns: int) -> None:
+        over: list[int] = []
         while self._ends and self._ends[0][0] <= now_ns:
-            rows = heapq.heappop(self._ends)[2]
+            over += heapq.heappop(self._ends)[2].tolist()
+        if over:
+            rows = np.array([*dict.fromkeys(over)], dtype=np.int64)
             if self._lost:
                 rows = rows[~np.isin(self._state.pod_node[rows], list(self._lost))]
             self._end(rows)
@@ -240,7 +248,8 @@ class Evictor:
 
     def _end_leaving(self, node_row: int) -> None:
         rows = self._state.pods_on(node_row)
-        self._end(rows[self._state.pod_leaving[rows] != 0])
+        if len(rows):
+            self._end(rows[self._state.pod_leaving[rows] != 0])
 
     def _end(self, rows: Ints) -> None:
         """Pods that ended: a workload's is removed, as is one that was leaving before; a bare one waits for a node."""
@@ -249,7 +258,7 @@ class Evictor:
         gone = state.pod_owner[rows] >= 0
         if len(self._told_before):
             gone |= np.isin(rows, self._told_before)
-        if gone.any():
+        if np.count_nonzero(gone):
             state.remove_pods(rows[gone])
         bare = rows[~gone]
         if len(bare):

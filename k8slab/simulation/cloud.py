@@ -169,14 +169,11 @@ class Cloud:
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Take a node away, with the pods of daemon sets that are on it, and whoever else is left there."""
         rows = self._state.pods_on(node_row)
-        bare = rows[self._state.pod_owner[rows] < 0]
-        if len(bare):
-            bare = bare[~of_nodes(self._state.pod_columns(bare))]
-            # As whenever they lose their node they wait for another.
-            self._state.unbind(bare)
-            rows = np.setdiff1d(rows, bare)
         if len(rows):
-            self._state.remove_pods(rows)
+            bare = (self._state.pod_owner[rows] < 0) & ~of_nodes(self._state.pod_columns(rows))
+            # As whenever they lose their node they wait for another.
+            self._state.unbind(rows[bare])
+            self._state.remove_pods(rows[~bare])
         self._state.remove_node(node_row)
         lease = self._of_node[node_row]
         lease.ended_ns, lease.end = now_ns, "removed"
