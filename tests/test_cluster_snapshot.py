@@ -9,7 +9,24 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.kernels.cluster_snapshot import Holders, Snapshot, empty_in_turn, fill, look_again, move, pods_on
+from k8slab.kernels.cluster_snapshot import (
+    ABSENT,
+    CORDONED,
+    MOVES,
+    OPEN,
+    STAYS,
+    UNREADY,
+    Holders,
+    Snapshot,
+    count_held,
+    empty_in_turn,
+    fill,
+    line_up,
+    look_again,
+    move,
+    pods_on,
+    recount,
+)
 from tests.test_refit import fits, shelves
 
 BOUND, UNBOUND, OTHER = 0, 1, 2
@@ -149,9 +166,8 @@ def test_where_a_class_has_no_room_is_kept_in_step(case, data):
         for node in changed:
             free[node] = data.draw(st.lists(st.integers(-2, 9), min_size=3, max_size=3))
             is_open[node] = data.draw(st.booleans())
-        now = np.array([free[node] for node in changed], dtype=np.int64).reshape(-1, 3)
-        opened = np.array([is_open[node] for node in changed], dtype=np.bool_)
-        look_again(np.array(changed, dtype=np.int64), opened, now, snapshot)
+            snapshot.free[node] = free[node]
+        look_again(np.array(changed, dtype=np.int64), np.where(is_open, OPEN, CORDONED).astype(np.int8), snapshot)
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
@@ -179,3 +195,41 @@ def test_pods_of_a_node_stand_in_the_order_they_were_bound(told: list[tuple[int,
     found = pods_on(np.array([2, 0, 1]), holders, begins)
     assert [found[a:b].tolist() for a, b in pairwise(begins.tolist())] == [on[2], on[0], on[1]]
     assert free.tolist() == [(50 - request[on[node]].sum(axis=0)).tolist() for node in range(3)]
+
+
+@given(st.lists(st.lists(st.tuples(st.integers(0, 3), st.booleans(), st.integers(0, 2)), max_size=5), max_size=4))
+def test_nodes_counted_as_they_change_equal_those_counted_anew(rounds):
+    group, by_state = np.array([0, 1, 1, -1], dtype=np.int32), np.array([OPEN, UNREADY, CORDONED], dtype=np.int8)
+    alive, state, condition = np.zeros(4, dtype=np.bool_), np.zeros(4, dtype=np.int8), np.zeros(4, dtype=np.int8)
+    counts = np.zeros((2, 3), dtype=np.int64)
+    for changes in rounds:
+        for node, there, code in changes:
+            alive[node], state[node] = there, code
+        recount(np.array([one[0] for one in changes], dtype=np.int64), alive, state, by_state, group, condition, counts)
+        assert condition.tolist() == np.where(alive, by_state[state], ABSENT).tolist()
+        assert counts.tolist() == [[sum(on & (group == g)) for g in (0, 1, -1)] for on in (alive, alive & (state == 1))]
+
+
+# Its node, whether it is there or only has room kept, its kind, whether it is leaving.
+POD = st.tuples(st.integers(0, 3), st.booleans(), st.sampled_from([MOVES, STAYS, 2]), st.booleans())
+
+
+@given(st.lists(POD, max_size=10), st.lists(st.integers(0, 3), unique=True))
+def test_who_would_have_to_go_equals_naive(pods, nodes):
+    home, there, kind, leaving = np.array(pods, dtype=np.int64).reshape(-1, 4).T
+    bound, coming, rows = np.flatnonzero(there), np.flatnonzero(there == 0), np.array(nodes, dtype=np.int64)
+    holders = Holders(*np.full((2, 4), -1), *np.full((3, len(pods)), -1))
+    amounts = np.zeros((len(pods), 1), dtype=np.int64), holders, np.zeros((4, 1), dtype=np.int64)
+    move(np.zeros(len(bound), dtype=np.int8), bound, home[bound], BOUND, np.array([False]), *amounts)
+    known = holders, kind.astype(np.int8), leaving.astype(np.int8)
+    staying = {n: [p for p in bound if home[p] == n and kind[p] != STAYS and not leaving[p]] for n in nodes}
+    counts = np.empty((2, len(nodes)), dtype=np.int64)
+    count_held(rows, *known, counts)
+    assert counts.T.tolist() == [[len(staying[n]), sum(leaving[p] for p in bound if home[p] == n)] for n in nodes]
+
+    mine = {n: staying[n] + [p for p in coming if home[p] == n and kind[p] != STAYS] for n in nodes}
+    turn, ordered, begins = np.full(4, -1), np.empty_like(rows), np.empty(len(nodes) + 1, dtype=np.int64)
+    found = line_up(rows, *known, coming, home[coming], turn, ordered, begins)
+    assert ordered.tolist() == sorted(nodes, key=lambda n: bool(mine[n]))
+    assert [found[a:b].tolist() for a, b in pairwise(begins)] == [mine[n] for n in ordered]
+    assert (turn == -1).all()

@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 from k8slab.domain.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate
 from k8slab.domain.cluster_autoscaler.limiter import EstimationLimiter, Threshold
 from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
+from k8slab.kernels.cluster_snapshot import ABSENT, CORDONED, OPEN, UNREADY
 from k8slab.kernels.refit import empty_each, link, pack_new
-from k8slab.kernels.scale_down import Eligibility, worth_trying
+from k8slab.kernels.scale_down import Eligibility, Nodes, still_worth_trying, worth_trying
 from tests.strategies import examples
 
 
@@ -163,15 +164,19 @@ def test_nodes_worth_trying_equal_naive(nodes, unready_enabled, gpu_group):
     thresholds = [Fraction(1, 2), Fraction(3, 4)]
     alive, state, group, has, holds = zip(*nodes, strict=True) if nodes else [()] * 5
     rules = Eligibility(
-        1, 2, unready_enabled, np.array(thresholds, dtype=np.float64), np.array([0, 1]), np.array(gpu_group),
-        np.array([2]),
-    )  # fmt: skip
+        unready_enabled, np.array(thresholds, dtype=np.float64), np.array([0, 1]), np.array(gpu_group), np.array([2])
+    )
     found = np.empty(len(nodes), dtype=np.bool_)
     holds = np.array(holds, dtype=np.int64).reshape(-1, 3, 2)
     left_out = holds[:, :, 1].copy()
     left_out = left_out if left_out.any() else left_out[:0]
-    worth_trying(
-        np.array(alive, dtype=np.bool_), np.array(state, dtype=np.int8), np.array(group, dtype=np.int32),
-        np.array(has, dtype=np.int64).reshape(-1, 3), holds.sum(axis=2), left_out, rules, found,
-    )  # fmt: skip
+    condition = np.where(alive, [(OPEN, UNREADY, UNREADY, CORDONED)[code] for code in state], ABSENT).astype(np.int8)
+    has, rows = np.array(has, dtype=np.int64).reshape(-1, 3), np.arange(len(nodes))
+    columns = Nodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
+    worth_trying(rows, columns, left_out, rules, found)
     assert found.tolist() == [naively_worth_trying(node, unready_enabled, thresholds, gpu_group) for node in nodes]
+    # The same where those who count have yet to come; it makes no node worth trying that wasn't.
+    before, idle = columns._replace(free=has - holds[:, :, 1]), rows > 0
+    still_worth_trying(rows, rows, holds[:, :, 0].copy(), before, left_out, rules, idle)
+    assert idle.tolist() == (found & (rows > 0)).tolist()
+    assert (before.free == has - holds[:, :, 1]).all()

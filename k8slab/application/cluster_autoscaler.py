@@ -9,7 +9,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.application.calendar import Rank, Ticks
-from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept, Touched
+from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
 from k8slab.application.disruption_budgets import DisruptionBudgets
 from k8slab.application.evictor import Evictor
 from k8slab.application.fits import Fits
@@ -140,17 +140,14 @@ class ClusterAutoscaler:
             self._deletion.next_ns() or NEVER, self._provider.gives_up_ns(self._config.provision_ns),
             next_ns + _ROUNDS_AHEAD * every_ns,
         )  # fmt: skip
+        self._catch_up()
         self._looks_later = self._down.may_look_later
         if self._looks_later:
-            self._catch_up()
             due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
             before_ns = min(*ends, max(next_ns, due_ns, self._no_down_before_ns))
             return NO_ROUNDS._replace(next_ns=next_ns, every_ns=every_ns, before_ns=before_ns)
-        idle = self._down.idle_at_most(self._up.sizes())
+        idle = self._down.idle_at_most(self._up.sizes()) if self._is_as_seen else None
         if idle is None:
-            return None
-        self._catch_up()
-        if not self._is_as_seen:
             return None
         return Rounds(next_ns, every_ns, min(*ends, self._down.tries_again_ns()), *idle)
 
@@ -180,17 +177,17 @@ class ClusterAutoscaler:
         """Take note of what was done to the state."""
         self._heed(self._snapshot.catch_up())
 
-    def _heed(self, touched: Touched | None) -> None:
+    def _heed(self, touched: Ints | None) -> None:
         if touched is not None:
             self._down.heed(touched)
             self._is_as_seen = False
 
     def _scan(self, now_ns: int) -> None:
         self._take_refusals(now_ns)
-        if self._is_halted(now_ns):
-            return
         counts = self._snapshot.counts()
-        plan = self._up.plan(self._asking(), now_ns, self._too_many(counts.unready_by_group, counts.by_group))
+        if self._is_halted(counts.unready, counts.there, now_ns):
+            return
+        plan = self._up.plan(self._asking(), now_ns, [*map(self._too_many, counts.unready_by_group, counts.by_group)])
         if not self._grow(plan, now_ns) and self._config.scale_down:
             self._look(now_ns, plan.kept)
             if now_ns >= self._no_down_before_ns and not plan.too_early:
@@ -224,9 +221,8 @@ class ClusterAutoscaler:
             if self._asked.pop(group) > 0:
                 self._backoff.succeeded(self._provider.groups[group].name)
 
-    def _is_halted(self, now_ns: int) -> bool:
-        alive, unready, *_ = self._snapshot.counts()
-        halted = bool(self._too_many(unready, alive))
+    def _is_halted(self, unready: int, alive: int, now_ns: int) -> bool:
+        halted = self._too_many(unready, alive)
         if halted != self._halted:
             self._halted = halted
             self._down.forget()  # nobody saw whether they were needed meanwhile
@@ -234,10 +230,10 @@ class ClusterAutoscaler:
             self._tell("halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns)
         return halted
 
-    def _too_many(self, unready: Any, there: Any) -> Any:
-        """Whether so many unready nodes, of those that are there, are more than it puts up with; also of arrays."""
+    def _too_many(self, unready: int, there: int) -> bool:
+        """Whether so many unready nodes, of those that are there, are more than it puts up with."""
         config = self._config
-        return (unready > config.ok_unready) & (unready > there * config.max_unready_percent / 100)
+        return unready > config.ok_unready and unready > there * config.max_unready_percent / 100
 
     def _asking(self) -> Ints:
         """int64[]: the pods that may ask for nodes: those that wait, and those that will as their node goes."""
@@ -245,7 +241,7 @@ class ClusterAutoscaler:
         displaced = self._deletion.displaced()
         if len(displaced):
             rows = np.concatenate([rows, displaced])
-        return rows[~self._running.expendable(rows)] if len(rows) else rows
+        return rows[~self._running.expendable(rows)] if self._running.some_are_expendable else rows
 
     def _grow(self, plan: ScaleUpPlan, now_ns: int) -> bool:
         self._tell_unhelped(plan, now_ns)
@@ -275,13 +271,15 @@ class ClusterAutoscaler:
     # -- shrinking ----------------------------------------------------------------------
 
     def _shrink(self, now_ns: int) -> None:
-        if not self._down.longest_unneeded(now_ns):
+        overdue = self._down.overdue(now_ns)
+        if not len(overdue):
             return
-        due = self._down.due(now_ns, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress())
+        due = self._down.due(overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress())
         for groups, drained in ((due.empty, False), (due.drain, True)):
             for group in groups:
-                for node in map(int, group.nodes):
-                    span_ns, used = now_ns - self._down.take(node), self._down.utilization(node)
+                nodes = [*map(int, group.nodes)]
+                for node, since_ns in zip(nodes, self._down.take(nodes), strict=True):
+                    span_ns, used = now_ns - since_ns, self._down.utilization(node)
                     reason = f"unneeded for {span_ns / SECOND_NS:g} s, utilization {used:.2f}"
                     self._deletion.begin(node, reason, now_ns, drained=drained)
                     action = "scale-down" if drained else "scale-down-empty"

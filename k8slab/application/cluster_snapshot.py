@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache, cached_property
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import NodeProviderPort
 from k8slab.application.running_pods import Kinds, RunningPods
@@ -19,36 +21,26 @@ from k8slab.policies.trying import without_pods
 
 if TYPE_CHECKING:
     from k8slab.kernels.cluster_snapshot import Holders, Snapshot
+    from k8slab.kernels.scale_down import Nodes
 
 Mask = npt.NDArray[np.bool_]
-_READY, _NOT_READY, _UNKNOWN = map(NODE_STATES.index, (NodeState.READY, NodeState.NOT_READY, NodeState.UNKNOWN))
 _BOUND, _NODE_ADDED, _NODE_UPDATED, _POD_UPDATED = (
     VERBS.index(verb) for verb in ("BOUND", "NODE_ADDED", "NODE_UPDATED", "POD_UPDATED")
 )
-_COUNTS: Final = np.isin(VERBS, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE"))
+# After any other verb a node has what it had, less what pods took and with what they gave back.
+_READ_AGAIN: Final = frozenset(
+    map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
+)
 _FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
 
 
 class NodeCounts(NamedTuple):
-    """How many nodes there are, how many of them aren't ready (cordoned ones are), and int64[G]: both by group."""
+    """How many nodes there are, how many of them aren't ready (cordoned ones are), and both by group."""
 
     there: int
     unready: int
-    by_group: Ints
-    unready_by_group: Ints
-
-
-class Touched(NamedTuple):
-    """Nodes to which something was done, some twice, as they are now.
-
-    rows : int64[K]; alive : bool[K]; state : int8[K]; allocatable, requested : int64[K, R]
-    """
-
-    rows: Ints
-    alive: Mask
-    state: npt.NDArray[np.int8]
-    allocatable: Ints
-    requested: Ints
+    by_group: list[int]
+    unready_by_group: list[int]
 
 
 class Kept(NamedTuple):
@@ -74,98 +66,92 @@ class ClusterSnapshot:
         self._provider = provider
         self._fits = fits
         self._seen = state.version
-        self._counts: NodeCounts | None = None
+        self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
+        self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
         none = np.zeros(0, dtype=np.int64)
-        self._first = self._last = self._before = self._after = self._node = none
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
+        self._allocatable = self._free
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
-        self._first_room = self._turn = none
-        self._charged = self._is_open
         bound = np.flatnonzero(state.pod_node >= 0)
         verbs = np.full(len(bound), _BOUND, dtype=np.int8)
         self._begun: Record | None = Record(verbs, bound, state.pod_node[bound].astype(np.int64), none)
 
-    def catch_up(self) -> Touched | None:
-        """Take note of what was done since the last time; gives the nodes to which it was, None if nothing was."""
+    def catch_up(self) -> Ints | None:
+        """Take note of what was done since the last time; gives int64[], the nodes to which it was, some twice; None
+        if nothing was."""
         state, fits = self._state, self._fits
         if self._seen == state.version and self._begun is None:
             return None
         record = self._read()
-        nodes = record.node[record.node >= 0]
-        updated = record.pod[record.verb == _POD_UPDATED]
-        if len(updated):
+        nodes, verbs = record.node[record.node >= 0], set(record.verb.tobytes())
+        if _POD_UPDATED in verbs:
+            updated = record.pod[record.verb == _POD_UPDATED]
             fits.pod_updated(updated)
             on = state.pod_node[updated].astype(np.int64)
             nodes = np.concatenate([nodes, on[on >= 0]])
-        described = record.node[record.verb == _NODE_UPDATED]
-        if len(described):
-            fits.node_updated(described)
-        snapshot = self._snapshot()
+        if _NODE_UPDATED in verbs:
+            fits.node_updated(record.node[record.verb == _NODE_UPDATED])
+        self._grow()
         if self._begun is not None:
             # Not when it is made, as nothing is compiled then.
-            self._move(self._begun, snapshot)
-            self._begun, nodes = None, np.arange(state.node_count)
-        self._move(record, snapshot)
-        return self._look_again(nodes, self.requested(nodes), snapshot)
+            self._move(self._begun)
+            self._begun, nodes, verbs = None, np.arange(state.node_count), {_NODE_ADDED}
+        self._move(record)
+        if verbs & _READ_AGAIN or self._running.some_are_expendable:
+            self._read_nodes(nodes, self._requested(nodes))
+        kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
+        return nodes
 
-    def relive(self, instants: Sequence[int]) -> Iterator[Touched | None]:
+    def relive(self, instants: Sequence[int]) -> Iterator[Ints | None]:
         """As `catch_up` at each of these instants and then now, though all was done before the first is asked for.
 
         Only for pods that came, were bound and ended, and nodes that joined; none of them expendable.
         """
-        record, allocatable, snapshot = self._read(), self._state.allocatable, self._snapshot()
-        joined = record.node[record.verb == _NODE_ADDED]
-        snapshot.free[joined] = allocatable[:, joined].T
-        for first, stop in pairwise([0, *np.searchsorted(record.at_ns, instants).tolist(), len(record.verb)]):
+        record = self._read()
+        self._grow()
+        self._read_nodes(record.node[record.verb == _NODE_ADDED], 0)
+        for first, stop in pairwise([0, *record.at_ns.searchsorted(instants).tolist(), len(record.verb)]):
             if first == stop:
                 yield None
                 continue
             part = record.part(first, stop)
-            self._move(part, snapshot)
+            self._move(part)
             nodes = part.node[part.node >= 0]
-            yield self._look_again(nodes, allocatable[:, nodes].T - snapshot.free[nodes], snapshot)
+            kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
+            yield nodes
 
     def _read(self) -> Record:
         """What was done since the last time."""
         record, self._seen = self._state.record(self._seen), self._state.version
-        if _COUNTS[record.verb].any():
-            self._counts = None
         return record
 
-    def _move(self, done: Record, snapshot: Snapshot) -> None:
-        from k8slab.kernels.cluster_snapshot import move
-
-        request = self._state.pod_request
-        move(done.verb, done.pod, done.node, _BOUND, _FREES, request, self._holders(), snapshot.free)
-
-    def _look_again(self, nodes: Ints, requested: Ints, snapshot: Snapshot) -> Touched:
-        """Something was done to these nodes, of which int64[K, R] is requested."""
-        from k8slab.kernels.cluster_snapshot import look_again
-
-        state = self._state
-        now = Touched(
-            nodes, state.node_alive[nodes], state.node_state[nodes], state.allocatable[:, nodes].T, requested
+    def _move(self, done: Record) -> None:
+        kernels.cluster_snapshot.move(
+            done.verb, done.pod, done.node, _BOUND, _FREES, self._state.pod_request, self._holders, self._free
         )
-        look_again(nodes, now.alive & (now.state == _READY), now.allocatable - requested, snapshot)
-        return now
+
+    def _read_nodes(self, nodes: Ints, requested: Ints | int) -> None:
+        """What these nodes have, of which int64[K, R] is requested, and their condition."""
+        state = self._state
+        self._allocatable[nodes] = has = state.allocatable.T[nodes]
+        self._free[nodes] = has - requested
+        kernels.cluster_snapshot.recount(
+            nodes, state.node_alive, state.node_state, _conditions(), self._provider.group_of(), self._condition,
+            self._counts,
+        )  # fmt: skip
 
     def counts(self) -> NodeCounts:
-        """Of now."""
-        if self._counts is None:
-            alive, state = self._state.node_alive, self._state.node_state
-            of, groups = self._provider.group_of(), len(self._provider.groups)
-            unready = of[alive & ((state == _NOT_READY) | (state == _UNKNOWN))]
-            self._counts = NodeCounts(
-                int(np.count_nonzero(alive)),
-                len(unready),
-                np.bincount(of[alive & (of >= 0)], minlength=groups),
-                np.bincount(unready[unready >= 0], minlength=groups),
-            )
-        return self._counts
+        """As at the last `catch_up`."""
+        there, unready = self._counts.tolist()
+        return NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
 
-    def requested(self, nodes: Ints) -> Ints:
+    def nodes(self) -> Nodes:
+        """What nodes have and what is free there, for kernels."""
+        return kernels.scale_down.Nodes(self._condition, self._provider.group_of(), self._allocatable, self._free)
+
+    def _requested(self, nodes: Ints) -> Ints:
         """int64[K, R]: what is requested of these nodes, but for what expendable pods do."""
-        requested = self._state.requested[:, nodes].T
+        requested = self._state.requested.T[nodes]
         if self._running.some_are_expendable:
             rows, begins = self.pods_on(nodes)
             turn = np.repeat(np.arange(len(nodes)), np.diff(begins))
@@ -182,10 +168,23 @@ class ClusterSnapshot:
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """int64[n]: the pods on these nodes, one node after another; int64[K + 1]: where those of each begin."""
-        from k8slab.kernels.cluster_snapshot import pods_on
-
         begins = np.empty(len(nodes) + 1, dtype=np.int64)
-        return pods_on(nodes, self._holders(), begins), begins
+        return kernels.cluster_snapshot.pods_on(nodes, self._holders, begins), begins
+
+    def held(self, nodes: Ints) -> Ints:
+        """int64[2, K]: how many pods of each of these nodes would have to go, and how many are leaving already."""
+        counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._running.judged()
+        kernels.cluster_snapshot.count_held(nodes, self._holders, kind, self._state.pod_leaving, counts)
+        return counts
+
+    def line_up(self, nodes: Ints, kept: Kept) -> tuple[Ints, Ints, Ints]:
+        """int64[K]: these nodes, empty ones first; and as `pods_on`, who would have to go, also of those that come."""
+        ordered, begins = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
+        rows = kernels.cluster_snapshot.line_up(
+            nodes, self._holders, self._running.judged(), self._state.pod_leaving, *kept, self._snapshot.turn, ordered,
+            begins,
+        )  # fmt: skip
+        return ordered, rows, begins
 
     def find_room(self, classes: Codes32, kept: Kept, coming: Ints, rooms: Ints) -> Ints:
         """int64[n]: where pods of these classes would find room one after another; -1 for nowhere.
@@ -195,10 +194,8 @@ class ClusterSnapshot:
         kept : room that is taken; coming : int64[K], the groups of nodes that are to come; rooms : int64[G, R], of one
         that is empty
         """
-        from k8slab.kernels.cluster_snapshot import fill
-
-        found = np.empty(len(classes), dtype=np.int64)
-        fill(classes, self._classed(kept), coming, self._fits.on_template, rooms, self._snapshot(), found)
+        found, on_template = np.empty(len(classes), dtype=np.int64), self._fits.on_template
+        kernels.cluster_snapshot.fill(classes, self._classed(kept), coming, on_template, rooms, self._snapshot, found)
         return found
 
     def _classed(self, kept: Kept) -> Ints:
@@ -219,45 +216,54 @@ class ClusterSnapshot:
         allowed: Ints,
     ) -> Mask:
         """bool[K]: which of these nodes could go, one after another; see the kernel of this name."""
-        from k8slab.kernels.cluster_snapshot import empty_in_turn
-
         goes = np.empty(len(nodes), dtype=np.bool_)
-        empty_in_turn(
-            nodes, begins, classes, kinds, shut, self._classed(kept), guards, allowed, self._snapshot(), goes
+        kernels.cluster_snapshot.empty_in_turn(
+            nodes, begins, classes, kinds, shut, self._classed(kept), guards, allowed, self._snapshot, goes
         )
         return goes
 
+    @cached_property
     def _holders(self) -> Holders:
-        from k8slab.kernels.cluster_snapshot import Holders
+        return kernels.cluster_snapshot.Holders(*np.zeros((5, 0), dtype=np.int64))
 
-        nodes, pods = self._state.node_count, self._state.pod_count
-        if nodes > len(self._first):
-            self._first, self._last = (_longer(column, nodes) for column in (self._first, self._last))
-        if pods > len(self._node):
-            self._before, self._after, self._node = (
-                _longer(column, pods) for column in (self._before, self._after, self._node)
-            )
-        return Holders(self._first, self._last, self._before, self._after, self._node)
-
+    @cached_property
     def _snapshot(self) -> Snapshot:
-        from k8slab.kernels.cluster_snapshot import Snapshot
+        none, nowhere = _NOBODY[0], np.zeros((0, 0), dtype=np.bool_)
+        return kernels.cluster_snapshot.Snapshot(
+            self._free, self._is_open, nowhere, self._free, none, none, self._is_open
+        )
 
-        fits, nodes = self._fits, self._state.node_count
-        allowed = fits.verdicts()
+    def _grow(self) -> None:
+        """Make room for the nodes, pods and classes that came."""
+        nodes, pods, holders, snapshot = self._state.node_count, self._state.pod_count, self._holders, self._snapshot
+        if nodes > len(holders.first) or pods > len(holders.node):
+            self._holders = holders._make(map(_longer, holders, (nodes, nodes, pods, pods, pods)))
         if nodes > len(self._is_open):
-            more = max(nodes, 2 * len(self._is_open)) - len(self._is_open)
-            self._free = np.concatenate([self._free, np.zeros((more, self._free.shape[1]), dtype=np.int64)])
-            self._is_open = np.concatenate([self._is_open, np.zeros(more, dtype=np.bool_)])
-            self._turn, self._charged = np.full(len(self._is_open), -1), np.zeros(len(self._is_open), dtype=np.bool_)
-        if len(fits.request) > len(self._first_room):
-            new = np.zeros(len(fits.request) - len(self._first_room), dtype=np.int64)
-            self._first_room = np.concatenate([self._first_room, new])
-        return Snapshot(
-            self._free[:nodes], self._is_open[:nodes], allowed, fits.request, self._first_room, self._turn,
-            self._charged,
-        )  # fmt: skip
+            self._free, self._allocatable, self._is_open, self._condition = (
+                _longer(column, nodes, 0) for column in (self._free, self._allocatable, self._is_open, self._condition)
+            )
+        allowed, request, first = self._fits.verdicts(), self._fits.request, snapshot.first
+        if len(request) > len(first):
+            first = np.pad(first, (0, len(request) - len(first)))
+        # Verdicts are another array whenever classes came.
+        if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
+            self._snapshot = kernels.cluster_snapshot.Snapshot(
+                self._free[:nodes], self._is_open[:nodes], allowed, request, first, _longer(snapshot.turn, nodes),
+                _longer(snapshot.charged, nodes, 0),
+            )  # fmt: skip
 
 
-def _longer(column: Ints, least: int) -> Ints:
-    """With room for so many rows, -1 where there was none."""
-    return np.concatenate([column, np.full(max(least, 2 * len(column)) - len(column), -1)])
+@cache
+def _conditions() -> npt.NDArray[np.int8]:
+    """int8[.]: the condition of a node that is there, by the code of its state."""
+    codes = kernels.cluster_snapshot
+    ready = {NodeState.READY: codes.OPEN, NodeState.CORDONED: codes.CORDONED}
+    return np.array([ready.get(state, codes.UNREADY) for state in NODE_STATES], dtype=np.int8)
+
+
+def _longer(column: npt.NDArray[Any], least: int, fill: int = -1) -> npt.NDArray[Any]:
+    """With room for so many rows, `fill` where there was none."""
+    if least <= len(column):
+        return column
+    more = max(least, 2 * len(column)) - len(column)
+    return np.concatenate([column, np.full((more, *column.shape[1:]), fill, dtype=column.dtype)])

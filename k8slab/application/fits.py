@@ -76,6 +76,10 @@ class Fits:
         self.sync()
         return np.asarray(self._class_of[pod_rows])
 
+    def any_relational(self, classes: Codes32) -> bool:
+        """Whether one of these is `relational`."""
+        return bool(np.count_nonzero(self.relational) and np.count_nonzero(self.relational[classes]))
+
     def heed(self, changes: Sequence[Change]) -> None:
         """Take note of what was done to the state."""
         for change in changes:
@@ -100,7 +104,7 @@ class Fits:
         """bool[C, >= N]: the same with room for nodes that will come, and so always side by side."""
         self.sync()
         if self._stale:
-            self._describe(np.array(sorted(self._stale), dtype=np.int64))
+            self._describe(sorted(self._stale))
             self._stale.clear()
         return self._on_node
 
@@ -119,7 +123,7 @@ class Fits:
             self._number(rows)
         nodes = self._state.node_count
         if nodes > self._nodes:
-            new = np.arange(self._nodes, nodes)
+            new = range(self._nodes, nodes)
             if nodes > self._on_node.shape[1]:
                 more = np.zeros((len(self._sample), max(nodes, 64)), dtype=np.bool_)
                 self._on_node = np.concatenate([self._on_node, more], axis=1)
@@ -193,25 +197,27 @@ class Fits:
             found &= [~avoided(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]
         return found
 
-    def _describe(self, nodes: Ints) -> None:
+    def _describe(self, nodes: Sequence[int]) -> None:
         """Ask the filters of these nodes; a group's are as its template until somebody labels or taints one."""
-        group = self._group_of()[nodes]
-        fresh = np.array([row not in self._stale for row in nodes.tolist()], dtype=np.bool_) & (group >= 0)
-        self._on_node[:, nodes[fresh]] = self.on_template[:, group[fresh]]
-        others = nodes[~fresh]
-        if not len(others):
+        group, others = self._group_of(), []
+        for row in nodes:
+            if row in self._stale or group.item(row) < 0:
+                others.append(row)
+            else:
+                self._on_node[:, row] = self.on_template[:, group.item(row)]
+        if not others:
             return
         columns = self._state.node_columns()
         self._look_at_taints(columns)
         if not self._sample:
             return
-        told = [description(columns, row, self._blind) for row in others.tolist()]
-        new = {one: row for one, row in zip(told, others.tolist(), strict=True) if one not in self._verdicts}
+        told = {row: description(columns, row, self._blind) for row in others}
+        new = {one: row for row, one in told.items() if one not in self._verdicts}
         if new:
             verdicts = self._static(columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64))
             self._verdicts.update(zip(new, verdicts.T, strict=True))
-        self._on_node[:, others] = np.array([self._verdicts[one] for one in told]).T
-
+        for row, one in told.items():
+            self._on_node[:, row] = self._verdicts[one]
 
     def _look_at_taints(self, nodes: NodeColumns) -> None:
         """More pods may have a taint to give up."""

@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.application.cluster_snapshot import ClusterSnapshot
 from k8slab.application.evictor import Evictor
 from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.running_pods import STAYS, RunningPods
+from k8slab.application.running_pods import RunningPods
 from k8slab.domain.columns import Ints, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
@@ -82,9 +82,9 @@ class NodeDeletion:
         self._nodes[node] = _Deletion(node, reason, drained, now_ns, now_ns + self._times.delay_ns)
         self._look_for_next()
 
-    def gone(self) -> Ints:
-        """int64[]: the nodes that are on their way out."""
-        return np.array([*self._nodes], dtype=np.int64)
+    def gone(self) -> list[int]:
+        """The nodes that are on their way out."""
+        return [*self._nodes]
 
     def displaced(self) -> Ints:
         """int64[]: the pods of nodes that are being emptied which have yet to find another."""
@@ -117,27 +117,19 @@ class NodeDeletion:
         due = [one for one in self._nodes.values() if one.next_ns <= now_ns]
         if not due:
             return []
-        held = zip(due, *self._held([one.node for one in due]), strict=True)
-        ended = [over for one, count, all_leave in held if (over := self._go_on(one, count, all_leave, now_ns))]
+        held = zip(due, *self._snapshot.held(np.array([one.node for one in due])).tolist(), strict=True)
+        ended = [over for one, staying, leaving in held if (over := self._go_on(one, leaving, not staying, now_ns))]
         for over in ended:
             del self._nodes[over.node]
         self._look_for_next()
         return ended
 
-    def _held(self, nodes: list[int]) -> tuple[list[int], list[bool]]:
-        """How many pods hold each of these nodes, and whether all of them are leaving."""
-        rows, begins = self._snapshot.pods_on(np.array(nodes, dtype=np.int64))
-        turn, leaves = np.repeat(np.arange(len(nodes)), np.diff(begins)), self._state.pod_leaving[rows] != 0
-        # Those that leave hold the node until they are gone; daemon sets' pods go with it.
-        stays = self._running.kinds(rows) != STAYS
-        staying = np.bincount(turn[stays], minlength=len(nodes))
-        return (staying + np.bincount(turn[leaves], minlength=len(nodes))).tolist(), (staying == 0).tolist()
-
-    def _go_on(self, one: _Deletion, held: int, all_leave: bool, now_ns: int) -> Ended | None:
+    def _go_on(self, one: _Deletion, leaving: int, all_leave: bool, now_ns: int) -> Ended | None:
+        """Pods that leave hold the node until they are gone; daemon sets' pods go with it."""
         if not self._state.node_alive[one.node]:
             return Ended(one.node, True, one.drained, one.reason)
         waited_ns = now_ns - one.since_ns
-        if all_leave and not (held and (one.drained or waited_ns < self._times.leaving_ns)):
+        if all_leave and not (leaving and (one.drained or waited_ns < self._times.leaving_ns)):
             self._evictor.forget(one.node)
             self._provider.terminate(one.node, now_ns)
             return Ended(one.node, True, one.drained, one.reason)
@@ -147,11 +139,16 @@ class NodeDeletion:
             return self._keep(one, now_ns)
         if not one.started:
             one.started = True
-            # Upstream doesn't see expendable pods; they go with the node.
-            rows = self._state.pods_on(one.node)
-            self._evictor.drain(one.node, one.reason, now_ns, rows[self._running.expendable(rows)])
+            self._evictor.drain(one.node, one.reason, now_ns, self._spared(one.node))
         one.next_ns = now_ns + self._times.poll_ns
         return None
+
+    def _spared(self, node: int) -> Ints | None:
+        """Upstream doesn't see expendable pods; they go with the node."""
+        if not self._running.some_are_expendable:
+            return None
+        rows = self._state.pods_on(node)
+        return rows[self._running.expendable(rows)]
 
     def _keep(self, one: _Deletion, now_ns: int) -> Ended:
         """Pods came to an empty node before the taint was there, or some won't go: the node stays."""

@@ -72,18 +72,22 @@ class RunningPods:
         self._bound.clear()
         return self._rows
 
-    def kinds(self, rows: Ints) -> Kinds:
-        """int8[n]: MOVES, STAYS or why it blocks; one that is leaving is in nobody's way."""
+    def judged(self) -> Kinds:
+        """int8[P]: what each pod is while it isn't leaving; not to be written."""
         count = self._state.pod_count
         if count > len(self._kind):
             self._kind = np.concatenate([self._kind, self._judge(np.arange(len(self._kind), count))])
-        leaving = self._state.pod_leaving[rows] != 0
-        return np.where(leaving, np.int8(STAYS), self._kind[rows])
+        return self._kind
+
+    def kinds(self, rows: Ints) -> Kinds:
+        """int8[n]: MOVES, STAYS or why it blocks; one that is leaving is in nobody's way."""
+        kinds = self.owned_kinds(rows)
+        kinds[self._state.pod_leaving[rows].nonzero()] = STAYS
+        return kinds
 
     def owned_kinds(self, rows: Ints) -> Kinds:
         """int8[n]: as `kinds`, of pods that may have gone or be leaving: what they were before."""
-        self.kinds(rows[:0])
-        return self._kind[rows]
+        return self.judged()[rows]
 
     def want_room(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these pods, whose node is being emptied, have yet to find another.

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.cluster_snapshot import ClusterSnapshot, Kept, Touched
+from k8slab import kernels
+from k8slab.application.cluster_snapshot import ClusterSnapshot, Kept
 from k8slab.application.disruption_budgets import DisruptionBudgets
 from k8slab.application.fits import Fits
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.application.running_pods import MOVES, STAYS, Kinds, RunningPods
 from k8slab.domain.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
@@ -26,7 +27,6 @@ from k8slab.domain.cluster_autoscaler.scale_down import (
     UNNEEDED_NS,
     UNREADY_NS,
     UTILIZATION_THRESHOLD,
-    GroupState,
     Unneeded,
 )
 from k8slab.domain.cluster_autoscaler.utilization import Skipped
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scale_down import Eligibility
 
 Mask = npt.NDArray[np.bool_]
-_NOT_READY, _UNKNOWN = (NODE_STATES.index(state) for state in (NodeState.NOT_READY, NodeState.UNKNOWN))
+_IS_READY: Final = np.array([state not in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
 
 
 @dataclass(frozen=True)
@@ -75,7 +75,7 @@ _NOBODY = UnneededNodes(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
 
 
 class ScaleDown:
-    """Keeps in mind which nodes nobody needs. gone : gives int64[], nodes that are being deleted"""
+    """Keeps in mind which nodes nobody needs. gone : gives the nodes that are being deleted"""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class ScaleDown:
         running: RunningPods,
         budgets: DisruptionBudgets,
         rules: ScaleDownRules,
-        gone: Callable[[], Ints],
+        gone: Callable[[], list[int]],
     ) -> None:
         self._state = state
         self._provider = provider
@@ -109,6 +109,8 @@ class ScaleDown:
         self._threshold = np.array([default if one is None else one for one in own] or [default])
         self._gpu = np.array([group.gpu for group in provider.groups], dtype=np.bool_)
         self._least: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
+        # int64[G, 2]: for how long an unready node and a ready one must be unneeded.
+        self._spans = np.array([_spans(group, rules) for group in provider.groups], dtype=np.int64).reshape(-1, 2)
         self._unneeded = _NOBODY
         # bool[N], nodes that are worth trying by what they hold; and int64[N], since when they were unneeded.
         self._idle: Mask = np.zeros(0, dtype=np.bool_)
@@ -128,36 +130,23 @@ class ScaleDown:
         self._since[self._unneeded.nodes] = NEVER
         self._unneeded = _NOBODY
 
-    def take(self, node: int) -> int:
-        """An unneeded node goes: since when it was unneeded."""
-        known = self._unneeded
-        (place,) = np.flatnonzero(known.nodes == node).tolist()
-        self._since[node] = NEVER
-        self._unneeded = UnneededNodes(
-            np.delete(known.nodes, place), np.delete(known.since_ns, place), np.delete(known.ready, place)
-        )
-        return int(known.since_ns[place])
+    def take(self, nodes: list[int]) -> list[int]:
+        """Unneeded nodes go: since when they were unneeded."""
+        since_ns, known = [self._since.item(node) for node in nodes], self._unneeded
+        self._since[nodes] = NEVER
+        stays = self._since[known.nodes] != NEVER
+        self._unneeded = UnneededNodes(known.nodes[stays], known.since_ns[stays], known.ready[stays])
+        return since_ns
 
-    def heed(self, nodes: Touched) -> None:
+    def heed(self, nodes: Ints) -> None:
         """Something was done to these nodes."""
         missing = self._state.node_count - len(self._idle)
         if missing > 0:
             more = max(missing, len(self._idle))
             self._idle = np.concatenate([self._idle, np.zeros(more, dtype=np.bool_)])
             self._since = np.concatenate([self._since, np.full(more, NEVER)])
-        self._idle[nodes.rows] = self._worth_trying(nodes)
-
-    def _worth_trying(self, nodes: Touched) -> Mask:
-        """bool[K]: by what they hold."""
-        from k8slab.kernels.scale_down import worth_trying
-
-        found = np.empty(len(nodes.rows), dtype=np.bool_)
-        groups = self._provider.group_of()[nodes.rows]
-        worth_trying(
-            nodes.alive, nodes.state, groups, nodes.allocatable, nodes.requested, self._left_out(nodes.rows),
-            self._eligible, found,
-        )  # fmt: skip
-        return found
+        left_out = self._left_out(nodes)
+        kernels.scale_down.worth_trying(nodes, self._snapshot.nodes(), left_out, self._eligible, self._idle)
 
     def _left_out(self, nodes: Ints) -> Ints:
         """int64[K, R]: what the pods on these nodes request that count neither as used nor as capacity.
@@ -175,12 +164,9 @@ class ScaleDown:
 
     @cached_property
     def _eligible(self) -> Eligibility:
-        from k8slab.kernels.scale_down import Eligibility
-
-        return Eligibility(
-            _NOT_READY, _UNKNOWN, self._rules.unready_enabled, self._threshold, self._shared_rows, self._gpu,
-            self._gpu_rows,
-        )  # fmt: skip
+        return kernels.scale_down.Eligibility(
+            self._rules.unready_enabled, self._threshold, self._shared_rows, self._gpu, self._gpu_rows
+        )
 
     def look(self, now_ns: int, kept: Kept, sizes: Ints) -> None:
         """Find out which nodes could go now; those that could before stay unneeded since then.
@@ -188,13 +174,15 @@ class ScaleDown:
         kept  : room that pods without a node will take: it is promised to nobody else
         sizes : int64[G]
         """
-        if any(until <= now_ns for until in self._remembered.values()):
+        if self.tries_again_ns() <= now_ns:
             self._remembered = {node: until for node, until in self._remembered.items() if until > now_ns}
         known, since_ns = self._unneeded, self._since
         candidates = self._candidates(kept, sizes)
         could = self._could_go(candidates, kept, now_ns) if len(candidates) else candidates
-        since = since_ns[could]
-        self._unneeded = UnneededNodes(could, np.where(since == NEVER, now_ns, since), ~self._unready(could))
+        if not len(could) and not len(known.nodes):
+            return
+        ready = _IS_READY.take(self._state.node_state[could])
+        self._unneeded = UnneededNodes(could, np.minimum(since_ns[could], now_ns), ready)
         since_ns[known.nodes] = NEVER
         since_ns[could] = self._unneeded.since_ns
 
@@ -202,23 +190,10 @@ class ScaleDown:
         """When a node that couldn't be emptied is tried again."""
         return min(self._remembered.values(), default=NEVER)
 
-    def longest_unneeded(self, now_ns: int) -> bool:
-        """Whether any node may have been unneeded for long enough."""
-        rules, groups = self._rules, self._provider.groups
-        spans = [rules.unneeded_ns, rules.unready_ns, *(g.unneeded_ns for g in groups), *(g.unready_ns for g in groups)]
-        least = min(span for span in spans if span is not None)
-        return bool((self._unneeded.since_ns + (least or -1) < now_ns).any())
-
     def utilization(self, node: int) -> float:
         """The larger share of cpu and memory that is requested, of a GPU node that of GPUs; else NaN."""
-        is_gpu = bool(self._gpu[self._provider.group_of()[node]]) and len(self._gpu_rows) > 0
-        rows = self._gpu_rows if is_gpu else self._shared_rows
-        has, out = self._state.allocatable[rows, node], self._left_out(np.array([node]))[:, rows].sum(axis=0)
-        used = self._snapshot.requested(np.array([node]))[0, rows] - out
-        shares = np.where(is_gpu | (has > 0), 0.0, np.nan)
-        with np.errstate(divide="ignore"):  # infinite where others run on a node that is all left out
-            np.divide(used, has - out, out=shares, where=(has > 0) & (used > 0))
-        return float(shares.max())
+        left_out = self._left_out(np.array([node]))
+        return float(kernels.scale_down.utilization(node, self._snapshot.nodes(), left_out, 0, self._eligible))
 
     def _candidates(self, kept: Kept, sizes: Ints) -> Ints:
         """int64[]: nodes that are worth trying: first those that were unneeded, then by row.
@@ -227,30 +202,19 @@ class ScaleDown:
         """
         idle = self._idle[: self._state.node_count].copy()
         idle[self._out()] = False
-        mine = idle[kept.nodes]
-        if mine.any():
-            soon = self._with(Kept(kept.pods[mine], kept.nodes[mine]))
-            idle[soon.rows] = self._worth_trying(soon)
-        rows = np.flatnonzero(idle)
-        rows = rows[(sizes > self._least)[self._provider.group_of()[rows]]]
-        return np.asarray(rows[np.argsort(self._since[rows], kind="stable")])
-
-    def _with(self, kept: Kept) -> Touched:
-        """The nodes to which pods will come, as they are then."""
-        state = self._state
-        rows, turn = np.unique(kept.nodes, return_inverse=True)
-        requested = self._snapshot.requested(rows)
-        np.add.at(requested, turn, state.pod_request[kept.pods])
-        return Touched(rows, state.node_alive[rows], state.node_state[rows], state.allocatable[:, rows].T, requested)
-
-    def _unready(self, nodes: Ints) -> Mask:
-        """bool[K]"""
-        state = self._state.node_state[nodes]
-        return np.asarray((state == _NOT_READY) | (state == _UNKNOWN))
+        if len(kept.pods):
+            kernels.scale_down.still_worth_trying(
+                *kept, self._state.pod_request, self._snapshot.nodes(), self._left_out(kept.nodes), self._eligible, idle
+            )
+        rows: Ints = idle.nonzero()[0]
+        if len(rows):
+            rows = rows[(sizes > self._least).take(self._provider.group_of()[rows])]
+            rows = rows[self._since[rows].argsort(kind="stable")]
+        return rows
 
     def _out(self) -> Ints:
         """int64[]: nodes that aren't worth trying, whatever runs there; some twice."""
-        out = np.concatenate([self._gone(), np.array([*self._remembered], dtype=np.int64)])
+        out = np.array([*self._gone(), *self._remembered], dtype=np.int64)
         disabled = self._state.node_label(SCALE_DOWN_DISABLED)
         return out if disabled is None else np.concatenate([out, np.flatnonzero(disabled.equals("true"))])
 
@@ -270,46 +234,24 @@ class ScaleDown:
     @property
     def may_look_later(self) -> bool:
         """Whether `look` finds the same once other pods have come and ended: it asks nothing that nobody remembers."""
-        by_policy = bool(self._policy.scores) or self._some_look_elsewhere
+        by_policy = self._policy.scores or np.count_nonzero(self._fits.relational)
         return not (by_policy or self._budgets.budgets or self._skips or self._running.some_are_expendable)
-
-    @property
-    def _some_look_elsewhere(self) -> bool:
-        return bool(self._fits.relational.any())
 
     def _could_go(self, candidates: Ints, kept: Kept, now_ns: int) -> Ints:
         """Those whose pods could all run elsewhere, one after another; the others aren't tried again for a while."""
-        rows, begins, kinds = self._pods_of(candidates, kept)
-        full = _are_full(begins, kinds)
-        if (full[:-1] & ~full[1:]).any():
-            # Empty ones go first, lest others' pods be sent there.
-            candidates = candidates[np.argsort(full, kind="stable")]
-            rows, begins, kinds = self._pods_of(candidates, kept)
+        candidates, rows, begins = self._snapshot.line_up(candidates, kept)
+        kinds = self._running.owned_kinds(rows)
         guards, allowed = self._guarded(rows, kinds, now_ns)
         classes = self._fits.class_of(rows)
-        if self._policy.scores or (self._some_look_elsewhere and self._fits.relational[classes[kinds == MOVES]].any()):
+        if self._policy.scores or self._fits.any_relational(classes[kinds == MOVES]):
             goes = self._try_by_policy(candidates, begins, rows, kinds, kept, guards, allowed)
         else:
-            goes = self._snapshot.empty_in_turn(
-                candidates, begins, classes, kinds, self._gone(), kept, guards, allowed
-            )
+            shut = np.array(self._gone(), dtype=np.int64)
+            goes = self._snapshot.empty_in_turn(candidates, begins, classes, kinds, shut, kept, guards, allowed)
         stuck = candidates[~goes].tolist()
         if stuck:
             self._remembered.update(dict.fromkeys(stuck, now_ns + self._rules.remember_ns))
         return np.asarray(candidates[goes])
-
-    def _pods_of(self, candidates: Ints, kept: Kept) -> tuple[Ints, Ints, Kinds]:
-        """The pods on these nodes, behind them those that will come; where those of each node begin; their kinds."""
-        rows, begins = self._snapshot.pods_on(candidates)
-        kinds = self._running.kinds(rows)
-        if not len(kept.pods):
-            return rows, begins, kinds
-        come_to, which = np.nonzero(candidates[:, None] == kept.nodes)
-        turn = np.concatenate([np.repeat(np.arange(len(candidates)), np.diff(begins)), come_to])
-        order = np.argsort(turn, kind="stable")
-        rows = np.concatenate([rows, kept.pods[which]])[order]
-        kinds = np.concatenate([kinds, self._running.owned_kinds(kept.pods[which])])[order]
-        return rows, np.searchsorted(turn[order], np.arange(len(begins))), kinds
 
     def _guarded(self, rows: Ints, kinds: Kinds, now_ns: int) -> tuple[Mask, Ints]:
         """bool[B, n]: those of these pods that move and that a disruption budget protects, by budgets that have some;
@@ -349,9 +291,19 @@ class ScaleDown:
 
     # -- who may go now ---------------------------------------------------------------------
 
-    def due(self, now_ns: int, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
+    def overdue(self, now_ns: int) -> Ints:
+        """int64[]: the nodes that have been unneeded for long enough."""
+        nodes = self._unneeded.nodes
+        return nodes[self._kept_until_ns() < now_ns] if len(nodes) else nodes
+
+    def _kept_until_ns(self) -> Ints:
+        """int64[K], of the unneeded nodes."""
+        nodes, since_ns, ready = self._unneeded
+        return np.asarray(since_ns + self._spans.take(2 * self._provider.group_of()[nodes] + ready))
+
+    def due(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
         """What goes now, within group minima and the budget. sizes, ongoing : int64[G]; in_progress : empty, drained"""
-        empty, drain = self._ready_to_go(now_ns, sizes, ongoing)
+        empty, drain = self._ready_to_go(overdue, (sizes - ongoing - self._least).tolist())
         atomic = {
             group.name: AtomicGroup(int(sizes[number]), int(sizes[number] - self._provider.upcoming()[number]))
             for number, group in enumerate(self._provider.groups)
@@ -361,53 +313,29 @@ class ScaleDown:
 
     def due_from_ns(self, next_ns: int, sizes: Ints, ongoing: Ints) -> int:
         """No node goes before this instant, whatever looks from `next_ns` on find, while groups are of these sizes."""
-        nodes, since_ns, ready = self._unneeded
-        spans, left = self._terms(sizes, ongoing)
-        of, mine = self._provider.group_of()[nodes], left > 0
-        known = (since_ns + spans[of, ready.astype(np.int64)])[mine[of]]
-        return 1 + int(min(known.min(initial=NEVER - 1), next_ns + spans[mine].min(initial=NEVER - 1 - next_ns)))
+        mine = sizes - ongoing > self._least
+        known = self._kept_until_ns()[mine.take(self._provider.group_of()[self._unneeded.nodes])]
+        return 1 + int(known.min(initial=next_ns + self._spans[mine].min(initial=NEVER - 1 - next_ns)))
 
-    def _terms(self, sizes: Ints, ongoing: Ints) -> tuple[Ints, Ints]:
-        """int64[G, 2]: for how long an unready node and a ready one must be unneeded; int64[G]: how many may go."""
-        states = [self._group_state(number, sizes, ongoing) for number in range(len(self._provider.groups))]
-        # A time of 0 is over at once.
-        spans = np.array([[one.unready_ns or -1, one.unneeded_ns or -1] for one in states], dtype=np.int64)
-        left = [one.target_size - one.ongoing_deletions - one.min_size for one in states]
-        return spans.reshape(-1, 2), np.array(left, dtype=np.int64)
+    def _ready_to_go(self, nodes: Ints, left: list[int]) -> tuple[list[GroupNodes], list[GroupNodes]]:
+        """By group, those without pods and those with: the domain's `removable` for all at once.
 
-    def _ready_to_go(self, now_ns: int, sizes: Ints, ongoing: Ints) -> tuple[list[GroupNodes], list[GroupNodes]]:
-        """By group, those without pods and those with: the domain's `removable` for all at once."""
-        nodes, since_ns, ready = self._unneeded
-        of, groups = self._provider.group_of()[nodes], self._provider.groups
-        spans, left = self._terms(sizes, ongoing)
-        long_enough = since_ns + spans[of, ready.astype(np.int64)] < now_ns
-        rows, begins = self._snapshot.pods_on(nodes)
-        full = _are_full(begins, self._running.kinds(rows))
-        parts: list[list[GroupNodes]] = []
-        for wanted in (False, True):
-            mine = np.flatnonzero(long_enough & (full == wanted))
-            found: list[GroupNodes] = []
-            for number in dict.fromkeys(of[mine].tolist()):
-                rows = nodes[mine[of[mine] == number]][: max(left[number], 0)]
-                left[number] -= len(rows)
-                if len(rows):
-                    found.append(GroupNodes(groups[number].name, tuple(map(str, rows.tolist()))))
-            parts.append(found)
-        return parts[0], parts[1]
-
-    def _group_state(self, number: int, sizes: Ints, ongoing: Ints) -> GroupState:
-        group, rules = self._provider.groups[number], self._rules
-        return GroupState(
-            int(sizes[number]),
-            group.min_size,
-            int(ongoing[number]),
-            rules.unneeded_ns if group.unneeded_ns is None else group.unneeded_ns,
-            rules.unready_ns if group.unready_ns is None else group.unready_ns,
-        )
+        left : how many of each group may go
+        """
+        of, held = self._provider.group_of()[nodes].tolist(), self._snapshot.held(nodes)[0].tolist()
+        sorts: tuple[dict[int, list[int]], ...] = {}, {}
+        for node, number, pods in zip(nodes.tolist(), of, held, strict=True):
+            sorts[pods > 0].setdefault(number, []).append(node)
+        parts: tuple[list[GroupNodes], list[GroupNodes]] = [], []
+        for found, by_group in zip(parts, sorts, strict=True):
+            for number, rows in by_group.items():
+                if left[number] > 0:
+                    found.append(GroupNodes(self._provider.groups[number].name, tuple(map(str, rows[: left[number]]))))
+                    left[number] -= len(rows)
+        return parts
 
 
-def _are_full(begins: Ints, kinds: Kinds) -> Mask:
-    """bool[K]: which nodes have pods that would have to move. begins : where those of each begin; kinds : theirs"""
-    full = np.zeros(len(begins) - 1, dtype=np.bool_)
-    full[np.repeat(np.arange(len(full)), np.diff(begins))[kinds != STAYS]] = True
-    return full
+def _spans(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:
+    pairs = (group.unready_ns, rules.unready_ns), (group.unneeded_ns, rules.unneeded_ns)
+    # A time of 0 is over at once.
+    return [(default if own is None else own) or -1 for own, default in pairs]

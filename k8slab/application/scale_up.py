@@ -9,7 +9,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept, Mask
+from k8slab import kernels
+from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.application.young_pods import YoungPods
@@ -100,26 +101,28 @@ class ScaleUp:
         self._shapes: dict[int, PodShape] = {}
         self._rooms: Ints = np.array([group.template.room for group in provider.groups], dtype=np.int64)
 
-    def plan(self, pod_rows: Ints, now_ns: int, unready: Mask) -> ScaleUpPlan:
+    def plan(self, pod_rows: Ints, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
         """What should be launched for these pods, which want nodes. Reads only.
 
-        unready : bool[G], groups that may not grow, as too many of their nodes aren't ready
+        unready : by number, groups that may not grow, as too many of their nodes aren't ready
         """
         if not len(pod_rows):
             return _NO_PLAN
         pods, promised = self._without_promised(pod_rows)
-        pods = pods[np.argsort(-self._state.pod_priority[pods].astype(np.int64), kind="stable")]
-        classes = self._fits.class_of(pods)
-        nodes = self._room_anyway(pods, classes, promised)
-        there, left = (nodes >= 0) & (nodes < self._state.node_count), nodes < 0
-        kept = Kept(np.concatenate([promised.pods, pods[there]]), np.concatenate([promised.nodes, nodes[there]]))
-        if left.any():
-            left[left] = self._young.old_enough(pods[left], now_ns)
-        if not left.any():
+        # As int32 the lowest priority has no negative.
+        pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
+        nodes = self._room_anyway(pods, self._fits.class_of(pods), promised)
+        nowhere = nodes < 0
+        there = (nodes < self._state.node_count) ^ nowhere
+        kept = Kept(pods[there], nodes[there].astype(np.int64, copy=False))
+        if len(promised.pods):
+            kept = Kept(np.concatenate([promised.pods, kept.pods]), np.concatenate([promised.nodes, kept.nodes]))
+        left = self._young.old_enough(pods[nowhere], now_ns)
+        if not len(left):
             return ScaleUpPlan(-1, 0, _NOBODY, kept, _NOBODY)
-        if self._young.are_all_new(pods[left], now_ns):
+        if self._young.are_all_new(left, now_ns):
             return ScaleUpPlan(-1, 0, _NOBODY, kept, _NOBODY, too_early=True)
-        return self._best(pods[left], classes[left], kept, now_ns, unready)
+        return self._best(left, self._fits.class_of(left), kept, now_ns, unready)
 
     # -- who needs new nodes ------------------------------------------------------------
 
@@ -127,14 +130,14 @@ class ScaleUp:
         """The others, and those that others make room for now: each comes to the node that it was promised."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
         promised = nodes >= 0
-        if not promised.any():
+        if not np.count_nonzero(promised):
             return pods, NOTHING_KEPT
         promised[promised] = self._state.node_alive[nodes[promised]]
         return pods[~promised], Kept(pods[promised], nodes[promised])
 
     def _room_anyway(self, pods: Ints, classes: Codes32, promised: Kept) -> Ints:
         """int64[n]: where each has room on nodes that are there, or after them those that were asked for; else -1."""
-        coming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
+        coming = np.arange(len(self._provider.groups)).repeat(self._provider.upcoming())
         if self._slow(classes):
             groups, state = self._provider.groups, self._state
             templates = [groups[group].template for group in coming.tolist()]
@@ -142,15 +145,14 @@ class ScaleUp:
         return self._snapshot.find_room(classes, promised, coming, self._rooms)
 
     def _slow(self, classes: Codes32) -> bool:
-        relational = self._fits.relational
-        return bool(self._policy.scores) or (bool(relational.any()) and bool(relational[classes].any()))
+        return bool(self._policy.scores) or self._fits.any_relational(classes)
 
     # -- what each group would do ---------------------------------------------------------
 
-    def _best(self, pods: Ints, classes: Codes32, kept: Kept, now_ns: int, unready: Mask) -> ScaleUpPlan:
-        kinds, first = np.unique(classes, return_index=True)
-        kinds = kinds[np.argsort(first, kind="stable")]
-        members = {c: np.flatnonzero(classes == c) for c in kinds.tolist()}
+    def _best(self, pods: Ints, classes: Codes32, kept: Kept, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
+        members: dict[int, list[int]] = {}
+        for place, pod_class in enumerate(classes.tolist()):
+            members.setdefault(pod_class, []).append(place)
         sizes = self.sizes()
         reasons: dict[int, str] = {}
         options: list[tuple[ExpansionOption, int, Ints]] = []
@@ -159,7 +161,7 @@ class ScaleUp:
             most, reasons[number] = (0, _UNREADY) if unready[number] else self._most(group, number, sizes, now_ns)
             if most < 1:
                 continue
-            count, helped = self._estimate(group, number, pods, classes, kinds, members, most)
+            count, helped = self._estimate(group, number, pods, members, most)
             if group.all_or_nothing and count:
                 count = group.max_size
             if not count or not len(helped):
@@ -181,7 +183,7 @@ class ScaleUp:
 
     def sizes(self) -> Ints:
         """int64[G]: nodes of each group, those asked for included."""
-        return self._snapshot.counts().by_group + self._provider.upcoming()
+        return self._provider.upcoming() + self._snapshot.counts().by_group
 
     def _most(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
         """How many nodes the group may get, and why it may get none."""
@@ -191,7 +193,7 @@ class ScaleUp:
         if group.limit is not None:
             alike = sum(int(sizes[k]) for k, other in enumerate(self._provider.groups) if other.kind == group.kind)
             room = min(room, group.limit - alike)
-        whole = self._snapshot.counts().there + int(self._provider.upcoming().sum())
+        whole = self._snapshot.counts().there + sum(self._provider.upcoming().tolist())
         of_cluster = cluster_capacity_limit(self._limits.max_nodes_total, whole)
         most = min_limit(self._limits.max_nodes_per_scale_up, of_cluster)
         if room < 1 or (group.all_or_nothing and room < group.max_size):
@@ -201,48 +203,29 @@ class ScaleUp:
         return min_limit(most, room), ""
 
     def _estimate(
-        self,
-        group: ManagedGroup,
-        number: int,
-        pods: Ints,
-        classes: Codes32,
-        kinds: Codes32,
-        members: dict[int, Ints],
-        most: int,
+        self, group: ManagedGroup, number: int, pods: Ints, members: dict[int, list[int]], most: int
     ) -> tuple[int, Ints]:
-        """How many nodes, and which of the pods (by index) would run there. kinds : their classes as they come;
-        members : of each class"""
-        if not self._slow(classes) and not self._fits_new(kinds, number).any():
-            return 0, _NOBODY
-        order = decreasing_order([self._shape(c) for c in members], self._node_shapes[number])
-        kinds = kinds[order]
-        groups = [members[c] for c in kinds.tolist()]
-        if self._slow(classes):
+        """How many nodes, and which of the pods (by index) would run there. members : of each class, as they come"""
+        classes = [*members]
+        order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
+        kinds, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
+        if self._slow(kinds):
             count, placed = pack_by_policy(
-                self._policy, self._snapshot.node_columns(), group.template, self._state.pod_columns(pods), groups,
-                most,
-            )
+                self._policy, self._snapshot.node_columns(), group.template, self._state.pod_columns(pods),
+                [np.array(one) for one in groups], most,
+            )  # fmt: skip
         else:
-            count, placed = self._pack(group, number, kinds, [len(one) for one in groups], most)
-        helped = [one[:n] for one, n in zip(groups, placed, strict=True)]
-        return count, np.sort(np.concatenate(helped)).astype(np.int64)
+            count, placed = self._pack(number, kinds, [*map(len, groups)], most)
+        helped = [place for one, n in zip(groups, placed, strict=True) for place in one[:n]]
+        return count, np.array(sorted(helped), dtype=np.int64)
 
-    def _fits_new(self, kinds: Codes32, number: int) -> np.ndarray:
-        """bool[K]: which of these classes fit on a new node of a group."""
-        asked, room = self._fits.request[kinds], self._provider.groups[number].template.room
-        return np.asarray(self._fits.on_template[kinds, number] & ((asked <= room) | (asked <= 0)).all(axis=1))
-
-    def _pack(
-        self, group: ManagedGroup, number: int, kinds: Codes32, counts: list[int], most: int
-    ) -> tuple[int, list[int]]:
-        from k8slab.kernels.refit import pack_new
-
+    def _pack(self, number: int, kinds: Codes32, counts: list[int], most: int) -> tuple[int, list[int]]:
         fits = self._fits
         placed = np.zeros(len(kinds), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
-        used = pack_new(
+        used = kernels.refit.pack_new(
             kinds, np.array(counts, dtype=np.int64), fits.request, np.ascontiguousarray(fits.on_template[:, number]),
-            group.template.room, min(most, sum(counts) + len(counts)), placed, taken,
+            self._rooms[number], min(most, sum(counts) + len(counts)), placed, taken,
         )  # fmt: skip
         return int(used), placed.tolist()
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
 from k8slab.domain.instants import SECOND_NS
@@ -25,19 +24,19 @@ class YoungPods:
         self._delay_ns = delay_ns
         self._gpus = [row for row, name in enumerate(state.schema.names) if is_gpu(name)]
 
-    def old_enough(self, pods: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these may ask for nodes."""
-        if not self._delay_ns:
-            return np.ones(len(pods), dtype=np.bool_)
-        return ~np.isin(pods, self._state.came_since(now_ns - self._delay_ns))
+    def old_enough(self, pods: Ints, now_ns: int) -> Ints:
+        """int64[]: those of these that may ask for nodes."""
+        return pods[~np.isin(pods, self._state.came_since(now_ns - self._delay_ns))] if self._delay_ns else pods
 
     def are_all_new(self, pods: Ints, now_ns: int) -> bool:
         """Whether to wait for more of them: static_autoscaler.go, allPodsAreNew."""
         if self._came_within(_BUFFER_NS, pods, now_ns):
             return True
+        if not self._gpus:
+            return False
         with_gpu = pods[(self._state.pod_request[pods][:, self._gpus] > 0).any(axis=1)]
         return len(with_gpu) > 0 and self._came_within(_GPU_BUFFER_NS, with_gpu, now_ns)
 
     def _came_within(self, span_ns: int, pods: Ints, now_ns: int) -> bool:
         came = self._state.came_since(now_ns - span_ns + 1)
-        return len(came) >= len(pods) and bool(np.isin(pods, came).all())
+        return len(came) >= len(pods) and set(came.tolist()).issuperset(pods.tolist())

@@ -15,6 +15,10 @@ from k8slab.kernels._jit import borrowing_kernel, kernel
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
+# A node's condition.
+ABSENT, OPEN, CORDONED, UNREADY = range(4)
+# What a pod is to a node that should go; other kinds hold it.
+MOVES, STAYS = 0, 1
 
 
 class Holders(NamedTuple):
@@ -56,7 +60,8 @@ class Snapshot(NamedTuple):
 
 
 @borrowing_kernel
-def _charge(request, free, sign):
+def charge(request, free, sign):
+    """A pod takes its room, or with -1 gives it back. request, free : int64[R]"""
     for r in range(request.shape[0]):
         free[r] -= sign * request[r]
 
@@ -93,10 +98,10 @@ def move(verb, pods, nodes, bound, frees, request, holders, free):
     for k in range(verb.shape[0]):
         pod = pods[k]
         if (verb[k] == bound or frees[verb[k]]) and holders.node[pod] >= 0:
-            _charge(request[pod], free[holders.node[pod]], -1)
+            charge(request[pod], free[holders.node[pod]], -1)
             _leave(pod, holders)
         if verb[k] == bound:
-            _charge(request[pod], free[nodes[k]], 1)
+            charge(request[pod], free[nodes[k]], 1)
             _come(pod, nodes[k], holders)
 
 
@@ -122,6 +127,62 @@ def pods_on(nodes, holders, begins):
 
 
 @borrowing_kernel
+def count_held(nodes, holders, kind, leaving, counts):
+    """Fill `counts`, int64[2, K]: how many pods of each node would have to go, and how many are leaving already.
+
+    kind : int8[P]; leaving : int8[P], 0 for one that isn't
+    """
+    for k in range(nodes.shape[0]):
+        counts[0, k] = counts[1, k] = 0
+        pod = holders.first[nodes[k]]
+        while pod >= 0:
+            counts[0, k] += leaving[pod] == 0 and kind[pod] != STAYS
+            counts[1, k] += leaving[pod] != 0
+            pod = holders.after[pod]
+
+
+@kernel
+def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begins):
+    """int64[n]: the pods that these nodes would have to be rid of, one node after another; last those that will come.
+
+    kind, leaving   : see `count_held`
+    coming, come_to : int64[H]  pods, and the nodes that keep room for them
+    turn    : int64[>= N]   -1, as it is again afterwards
+    ordered : int64[K]      filled: the nodes, first those that have no such pods, lest others' be sent there
+    begins  : int64[K + 1]  filled: where the pods of each of `ordered` begin
+    """
+    counts, place, begins[0] = np.empty((2, nodes.shape[0]), dtype=np.int64), 0, 0
+    count_held(nodes, holders, kind, leaving, counts)
+    for k in range(nodes.shape[0]):
+        turn[nodes[k]] = k
+    for i in range(coming.shape[0]):
+        if turn[come_to[i]] >= 0 and kind[coming[i]] != STAYS:
+            counts[0, turn[come_to[i]]] += 1
+    for has_pods in range(2):
+        for k in range(nodes.shape[0]):
+            if min(counts[0, k], 1) == has_pods:
+                ordered[place], begins[place + 1] = nodes[k], begins[place] + counts[0, k]
+                # From here on, where its next pod is put.
+                turn[nodes[k]] = begins[place]
+                place += 1
+    found = np.empty(begins[place], dtype=np.int64)
+    for k in range(nodes.shape[0]):
+        pod = holders.first[nodes[k]]
+        while pod >= 0:
+            if leaving[pod] == 0 and kind[pod] != STAYS:
+                found[turn[nodes[k]]] = pod
+                turn[nodes[k]] += 1
+            pod = holders.after[pod]
+    for i in range(coming.shape[0]):
+        if turn[come_to[i]] >= 0 and kind[coming[i]] != STAYS:
+            found[turn[come_to[i]]] = coming[i]
+            turn[come_to[i]] += 1
+    for k in range(nodes.shape[0]):
+        turn[nodes[k]] = -1
+    return found
+
+
+@borrowing_kernel
 def _fits(request, free):
     """Whether a pod has room; of what it doesn't ask for a node may be over-full."""
     room = True
@@ -131,15 +192,30 @@ def _fits(request, free):
 
 
 @borrowing_kernel
-def look_again(nodes, is_open, free, snapshot):
-    """Something was done to these nodes, which are so now. is_open : bool[K]; free : int64[K, R]"""
+def recount(nodes, alive, state, by_state, group, condition, counts):
+    """These nodes, some twice, may be in another condition.
+
+    alive : bool[N]; state : int8[N]; by_state : int8[.], the condition of a node that is there; group : int32[N]
+    condition : int8[>= N]      kept in step
+    counts    : int64[2, G + 1] kept in step: nodes that are there, and unready ones; last those of no group
+    """
     for k in range(nodes.shape[0]):
         node = nodes[k]
-        _put(node, free[k], snapshot)
-        snapshot.is_open[node] = is_open[k]
-        for c in range(snapshot.first.shape[0]):
-            fits = is_open[k] and node < snapshot.first[c] and snapshot.allowed[c, node]
-            if fits and _fits(snapshot.request[c], free[k]):
+        was, now = condition[node], by_state[state[node]] if alive[node] else ABSENT
+        counts[0, group[node]] += np.int64(now != ABSENT) - np.int64(was != ABSENT)
+        counts[1, group[node]] += np.int64(now == UNREADY) - np.int64(was == UNREADY)
+        condition[node] = now
+
+
+@borrowing_kernel
+def look_again(nodes, condition, snapshot):
+    """These nodes may have more room than they had, or be in another condition. condition : int8[>= N]"""
+    for k in range(nodes.shape[0]):
+        node = nodes[k]
+        snapshot.is_open[node] = condition[node] == OPEN
+        for c in range(snapshot.first.shape[0] if snapshot.is_open[node] else 0):
+            fits = node < snapshot.first[c] and _fits(snapshot.request[c], snapshot.free[node])
+            if fits and snapshot.allowed[c, node]:
                 snapshot.first[c] = node
 
 
@@ -187,7 +263,7 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
         for r in range(rooms.shape[1]):
             new[k, r] = rooms[coming[k], r]
     for i in range(kept.shape[1]):
-        _charge(request[kept[0, i]], snapshot.free[kept[1, i]], 1)
+        charge(request[kept[0, i]], snapshot.free[kept[1, i]], 1)
     for i in range(pod_class.shape[0]):
         c = pod_class[i]
         # Room only shrinks, so a class never has to look again at nodes that refused it.
@@ -195,7 +271,7 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
             start[c] = _first_room(c, start[c], snapshot)
         node = start[c]
         if node < nodes:
-            _charge(request[c], snapshot.free[node], 1)
+            charge(request[c], snapshot.free[node], 1)
         else:
             while node < nodes + coming.shape[0] and not (
                 on_template[c, coming[node - nodes]] and _fits(request[c], new[node - nodes])
@@ -203,13 +279,13 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
                 node += 1
             start[c] = node
             if node < nodes + coming.shape[0]:
-                _charge(request[c], new[node - nodes], 1)
+                charge(request[c], new[node - nodes], 1)
         chosen[i] = node if node < nodes + coming.shape[0] else -1
     for i in range(pod_class.shape[0]):
         if 0 <= chosen[i] < nodes:
-            _charge(request[pod_class[i]], snapshot.free[chosen[i]], -1)
+            charge(request[pod_class[i]], snapshot.free[chosen[i]], -1)
     for i in range(kept.shape[1]):
-        _charge(request[kept[0, i]], snapshot.free[kept[1, i]], -1)
+        charge(request[kept[0, i]], snapshot.free[kept[1, i]], -1)
 
 
 class _Trial(NamedTuple):
@@ -244,11 +320,11 @@ def _move_all(pod, following, pod_class, snapshot, trial):
         trial.start[c] = trial.target[pod] = there
         if there == snapshot.is_open.shape[0]:
             while first != pod:
-                _charge(snapshot.request[pod_class[first]], snapshot.free[trial.target[first]], -1)
+                charge(snapshot.request[pod_class[first]], snapshot.free[trial.target[first]], -1)
                 first = following[first]
             return False
         _note(there, snapshot, trial)
-        _charge(snapshot.request[c], snapshot.free[there], 1)
+        charge(snapshot.request[c], snapshot.free[there], 1)
         pod = following[pod]
     return True
 
@@ -306,15 +382,15 @@ def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, 
     before = trial.start.copy()
     for i in range(kept.shape[1]):
         _note(kept[1, i], snapshot, trial)
-        _charge(snapshot.request[kept[0, i]], snapshot.free[kept[1, i]], 1)
+        charge(snapshot.request[kept[0, i]], snapshot.free[kept[1, i]], 1)
     head, last = np.full(count, -1, dtype=np.int64), np.full(count, -1, dtype=np.int64)
     following = np.full(pods, -1, dtype=np.int64)
     for k in range(count):
         # What moves to one of these may have to move on.
         snapshot.turn[nodes[k]], goes[k] = k, True
         for pod in range(begins[k], begins[k + 1]):
-            goes[k] = goes[k] and kinds[pod] <= 1
-            if kinds[pod] == 0:
+            goes[k] = goes[k] and kinds[pod] <= STAYS
+            if kinds[pod] == MOVES:
                 _append(pod, k, head, last, following)
     for k in range(count):
         # The node itself is no target.

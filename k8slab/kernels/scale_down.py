@@ -10,7 +10,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._jit import borrowing_kernel
+from k8slab.kernels.cluster_snapshot import ABSENT, UNREADY, charge
 
 Ints = npt.NDArray[np.int64]
 
@@ -18,16 +19,13 @@ Ints = npt.NDArray[np.int64]
 class Eligibility(NamedTuple):
     """Flags.
 
-    not_ready, unknown : codes of a node's state
-    unready_enabled    : nodes that are either may go
+    unready_enabled : nodes that aren't ready may go
     threshold : float64[G]  the most that a ready node may use
     shared    : int64[.]    rows of the resources of which the larger share counts
     gpu_group : bool[G]     of whose nodes the share of GPUs counts
     gpu_rows  : int64[.]    of kinds of GPUs
     """
 
-    not_ready: int
-    unknown: int
     unready_enabled: bool
     threshold: npt.NDArray[np.float64]
     shared: Ints
@@ -35,36 +33,58 @@ class Eligibility(NamedTuple):
     gpu_rows: Ints
 
 
-@kernel
-def _utilization(node, is_gpu, allocatable, requested, left_out, rules):
-    """NaN where there is nothing of a resource, but 0 of a kind of GPU."""
-    most = 0.0
-    for row in rules.gpu_rows if is_gpu else rules.shared:
-        has, out = allocatable[node, row], left_out[node, row] if left_out.shape[0] else 0
+class Nodes(NamedTuple):
+    """condition : int8[>= N], see kernels.cluster_snapshot; group : int32[N], -1 for none; allocatable, free :
+    int64[>= N, R]"""
+
+    condition: npt.NDArray[np.int8]
+    group: npt.NDArray[np.int32]
+    allocatable: Ints
+    free: Ints
+
+
+@borrowing_kernel
+def utilization(node, nodes, left_out, k, rules):
+    """The larger share that is requested of a group's node; NaN where it has nothing of a resource but a kind of GPU.
+
+    left_out : int64[K, R]  row k is what its pods request that count neither as used nor as capacity; K = 0 if all do
+    """
+    most, is_gpu = 0.0, rules.gpu_group[nodes.group[node]] and rules.gpu_rows.shape[0] > 0
+    rows = rules.gpu_rows if is_gpu else rules.shared
+    for i in range(rows.shape[0]):
+        has, out = nodes.allocatable[node, rows[i]], left_out[k, rows[i]] if left_out.shape[0] else 0
         if has > 0:
             # 0 of 0, where those that are left out have all of it, is a share of 0.
-            used = requested[node, row] - out
+            used = has - nodes.free[node, rows[i]] - out
             most = max(most, used / (has - out) if used > 0 else 0.0)
         elif not is_gpu:
             return np.nan
     return most
 
 
-@kernel
-def worth_trying(alive, state, group, allocatable, requested, left_out, rules, found):
-    """Fill `found`, bool[K], for these nodes.
+@borrowing_kernel
+def _is_idle(node, nodes, left_out, k, rules):
+    if nodes.condition[node] == ABSENT or nodes.group[node] < 0:
+        return False
+    used = utilization(node, nodes, left_out, k, rules)
+    if nodes.condition[node] == UNREADY:
+        return rules.unready_enabled and not np.isnan(used)
+    return used <= rules.threshold[nodes.group[node]]
 
-    alive : bool[K]   state : int8[K]   group : int32[K], -1 for none
-    allocatable, requested : int64[K, R]
-    left_out : int64[K, R]  what pods request that count neither as used nor as capacity; int64[0, R] if all count
-    """
-    for k in range(alive.shape[0]):
-        found[k] = False
-        if not alive[k] or group[k] < 0:
-            continue
-        is_gpu = rules.gpu_group[group[k]] and rules.gpu_rows.shape[0] > 0
-        used = _utilization(k, is_gpu, allocatable, requested, left_out, rules)
-        if state[k] == rules.not_ready or state[k] == rules.unknown:
-            found[k] = rules.unready_enabled and not np.isnan(used)
-        else:
-            found[k] = used <= rules.threshold[group[k]]
+
+@borrowing_kernel
+def worth_trying(rows, nodes, left_out, rules, idle):
+    """Set `idle`, bool[>= N], of these nodes by what they hold. rows : int64[K]; left_out : see `utilization`"""
+    for k in range(rows.shape[0]):
+        idle[rows[k]] = _is_idle(rows[k], nodes, left_out, k, rules)
+
+
+@borrowing_kernel
+def still_worth_trying(pods, rows, request, nodes, left_out, rules, idle):
+    """Clear `idle` of nodes that aren't once these pods are there. pods, rows : int64[K]; request : int64[P, R]"""
+    for k in range(rows.shape[0]):
+        charge(request[pods[k]], nodes.free[rows[k]], 1)
+    for k in range(rows.shape[0]):
+        idle[rows[k]] = idle[rows[k]] and _is_idle(rows[k], nodes, left_out, k, rules)
+    for k in range(rows.shape[0]):
+        charge(request[pods[k]], nodes.free[rows[k]], -1)
