@@ -325,3 +325,12 @@ def test_nodes_that_come_and_go_change_how_silent_ones_are_seen(history, tainted
     evicts = Taint(UNREACHABLE, "", "NoExecute")
     found = [row for row in np.flatnonzero(state.node_alive).tolist() if evicts in state.node_taints(row)]
     assert [state.node_name(row) for row in found] == tainted
+
+
+@given(st.lists(st.integers(1, 10 * S - 1)))
+def test_asking_for_a_token_in_vain_does_not_put_it_off(instants):
+    bucket = TokenBucket(0.1)
+    assert bucket.take(0)
+    assert not any(bucket.take(at_ns) for at_ns in sorted([5 * S, 8_755_528_194, *instants]))
+    assert bucket.next_ns(9 * S) == 10 * S
+    assert bucket.take(10 * S)

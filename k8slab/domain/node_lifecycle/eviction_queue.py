@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from typing import Final
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-
-BURST: Final = 1
 
 
 class TokenBucket:
@@ -22,29 +19,23 @@ class TokenBucket:
         if not rate_per_s >= 0:
             raise InputError(f"a rate of {rate_per_s!r} a second; wanted 0 or more")
         self.rate_per_s = rate_per_s
-        self._tokens = float(BURST) if rate_per_s > 0 else 0.0
-        self._filled_ns: int | None = None
+        # An instant, not a fraction of a token: that would be rounded each time somebody asks in vain.
+        self._taken_ns: int | None = None
 
     def take(self, now_ns: int) -> bool:
         """Take a token, if there is one."""
-        if self.rate_per_s == float("inf"):
-            return True
-        if self._filled_ns is not None:
-            gained = (now_ns - self._filled_ns) / SECOND_NS * self.rate_per_s
-            self._tokens = min(BURST, self._tokens + gained)
-        self._filled_ns = now_ns
-        if self._tokens < 1:
+        if self.next_ns(now_ns) != now_ns:
             return False
-        self._tokens -= 1
+        self._taken_ns = now_ns
         return True
 
     def next_ns(self, now_ns: int) -> int | None:
         """When there will be a token if none is taken before; None for never."""
         if self.rate_per_s == 0:
             return None
-        if self.rate_per_s == float("inf") or self._filled_ns is None or self._tokens >= 1:
+        if self.rate_per_s == float("inf") or self._taken_ns is None:
             return now_ns
-        return max(now_ns, self._filled_ns + math.ceil((1 - self._tokens) / self.rate_per_s * SECOND_NS))
+        return max(now_ns, self._taken_ns + math.ceil(SECOND_NS / self.rate_per_s))
 
 
 class EvictionQueue:
