@@ -35,6 +35,15 @@ def test_variants_and_states_come_back():
     assert np.array_equal(back.requested, state.requested)
 
 
+def test_a_state_that_came_back_keeps_what_is_written_while_it_grows():
+    state = CLUSTER.new_state()
+    state.add_nodes(["sixth"], state.allocatable[:, :1])
+    back = again(state)
+    back.remove_node(0)
+    back.add_nodes(["seventh"], state.allocatable[:, :1])
+    assert back.node_alive.tolist() == [False, *[True] * 6]
+
+
 def test_a_run_says_what_to_send_instead():
     simulation = k8slab.Simulation(CLUSTER, Deployment("web", {"cpu": 1}))
     run = simulation.run("1m")

@@ -36,10 +36,11 @@ class BoundRows:
         stop = self._count + len(recent)
         if stop > len(self._recent):
             rows = np.concatenate([self.all(), recent])
-            rows = np.unique(rows[pod_node[rows] >= 0])
-            order = np.argsort(pod_node[rows], kind="stable")
-            self._rows, self._nodes = rows[order], pod_node[rows[order]].astype(np.int64)
-            self._recent, self._count = np.empty(_FEW + len(rows) // 16, dtype=np.int64), 0
+            # One number for node and row, sorted: np.unique and an argsort take ten times as long.
+            keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
+            keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
+            self._rows, self._nodes = keys & 0xFFFF_FFFF, keys >> 32
+            self._recent, self._count = np.empty(_FEW + len(keys) // 16, dtype=np.int64), 0
             return
         self._recent[self._count : stop] = recent
         self._count = stop

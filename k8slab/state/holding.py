@@ -38,8 +38,9 @@ class Holding(StateQueries):
         self._pod_unready.view[pods[ceases]] = now_ns
 
     def _charge(self, pods: Ints, nodes: Ints, force: bool) -> None:
-        if len(pods) <= FEW and len(set(nodes.tolist())) == len(pods):
-            charge, touched = self.pod_request.take(pods, axis=0).T, nodes
+        if len(pods) <= FEW:
+            # A node stands once for each of its pods, each time with what all of them request.
+            charge, touched = self.pod_request.take(pods, axis=0).T @ (nodes[:, None] == nodes), nodes
         else:
             touched, where = np.unique(nodes, return_inverse=True)
             charge = np.zeros((len(self.schema), len(touched)), dtype=np.int64)

@@ -10,6 +10,7 @@ import numpy.typing as npt
 from k8slab.domain.columns import Codes, Ints, NodeColumns, PlacedPods, PodColumns, Taints
 from k8slab.domain.devices import Held
 from k8slab.domain.models import POD_PHASES
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, Record
 from k8slab.errors import StateConflict
 from k8slab.state.columns import PENDING, PodRows, StateColumns
@@ -56,7 +57,12 @@ class StateQueries(StateColumns):
     def node_taints(self, node_row: int) -> Taints:
         """The taints of one node."""
         with self.lock:
-            return self._node_taints.get()[node_row] or ()
+            return self._node_taints[node_row] or ()
+
+    def node_labels(self, node_row: int) -> dict[str, str]:
+        """The labels of one node."""
+        with self.lock:
+            return self._node_labels.of(node_row)
 
     def node_label(self, key: str) -> Codes[str] | None:
         """What nodes have for one label, None if none ever had it."""
@@ -66,10 +72,10 @@ class StateQueries(StateColumns):
     def pods_on(self, node_row: int | Ints) -> Ints:
         """int64[]: rows of the pods bound to a node, or to one of several, in the order they were added."""
         with self.lock:
-            self._nodes_there(node_row)
-            if isinstance(node_row, int):
+            nodes = self._nodes_there(node_row)
+            if len(nodes) == 1:
                 self._bound.read(self.journal, self.pod_node)
-                return self._bound.on(node_row, self.pod_node)
+                return self._bound.on(nodes.item(), self.pod_node)
             rows = self.ever_bound()
             return np.unique(rows[np.isin(self.pod_node[rows], node_row)])
 
@@ -135,6 +141,11 @@ class StateQueries(StateColumns):
                 leaving=self._pod_leaving.view[take],
                 started_ns=self._pod_started.view[take],
             )
+
+    def pod_specs(self, pod_rows: Ints) -> Codes[PodSpec]:
+        """Of `pod_columns` the specs alone."""
+        with self.lock:
+            return self._pod_specs.get().take(pod_rows)
 
     def plain(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these pods look at nodes and their room alone, at no other pod."""

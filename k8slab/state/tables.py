@@ -107,10 +107,18 @@ class CodeColumn(Generic[V]):
         self._codes = Column(np.int32, fill=-1)
         self._codes.extend(rows)
         self._index: dict[V, int] = {}
+        self._values: list[V] = []
         self._told: Codes[V] = Codes(self._codes.view, ())
 
     def _intern(self, value: V) -> int:
-        return self._index.setdefault(value, len(self._index))
+        code = self._index.setdefault(value, len(self._index))
+        if code == len(self._values):
+            self._values.append(value)
+        return code
+
+    def __getitem__(self, row: int) -> V | None:
+        code: int = self._codes.view.item(row)
+        return None if code < 0 else self._values[code]
 
     def extend(self, count: int, codes: Codes[V] | None = None) -> None:
         """Add `count` rows, without a value where no codes are given."""
@@ -127,7 +135,7 @@ class CodeColumn(Generic[V]):
         # Values only come: with a label that names each of thousands of nodes, telling them anew takes longer than all
         # that is done with them.
         if len(self._told.values) != len(self._index):
-            self._told = Codes(self._codes.view, tuple(self._index))
+            self._told = Codes(self._codes.view, tuple(self._values))
         elif self._told.codes is not self._codes.view:
             self._told = Codes(self._codes.view, self._told.values)
         return self._told
@@ -162,6 +170,10 @@ class LabelTable:
 
     def get(self) -> Mapping[str, Codes[str]]:
         return _Labels(dict(self._columns), self._length)
+
+    def of(self, row: int) -> dict[str, str]:
+        """The labels of one row."""
+        return {key: value for key, column in self._columns.items() if (value := column[row]) is not None}
 
     def get_one(self, key: str) -> Codes[str] | None:
         """One label, None if no row ever had it."""
