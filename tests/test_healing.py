@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from hypothesis import Phase, given, settings
@@ -99,6 +101,12 @@ def test_the_timeline_of_a_node_that_dies():
     assert (gone.time_ns == 1800 * SECOND_NS).all()
     assert len(gone) == 2
     assert not world.state.node_columns().taints[2]
+
+
+def test_a_dead_node_that_is_cordoned_is_not_said_to_have_lost_its_taint():
+    faults = [down("node-2", "10m", "20m"), replace(down("node-3", "15m", "5m"), name="other")]
+    world = lived([WEB], faults, Health(drains=[Drain(node="node-2", at="13m")]))
+    assert seconds(rows(world, "events", "time_ns", event="TaintRemoved", node_row=2)) == [1800]
 
 
 def test_pods_of_a_lost_node_are_not_ready_until_it_returns():

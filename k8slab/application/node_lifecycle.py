@@ -29,7 +29,7 @@ from k8slab.domain.node_lifecycle.zones import (
     disrupt,
     zone_key,
 )
-from k8slab.domain.ports import VERBS, ClusterStatePort, EventSinkPort
+from k8slab.domain.ports import VERBS, ClusterStatePort, EventSinkPort, Record
 from k8slab.errors import InputError
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
@@ -60,8 +60,8 @@ class NodeLifecycleController:
     # Where several decide: its turns, and what it has in mind between them.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
-        "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_some_silent",
-        "_states", "_timers", "_zone_of", "_zones",
+        "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_states", "_timers",
+        "_were_silent", "_zone_of", "_zones",
     )  # fmt: skip
 
     def __init__(
@@ -105,7 +105,7 @@ class NodeLifecycleController:
         found = disrupt(self._count(silent), {}, self._rates, self._threshold)
         self._states = dict(found.states)
         # While nobody is, it makes no difference to a zone who comes or goes.
-        self._some_silent = self._any_there(silent)
+        self._were_silent = self._there(silent)
         for zone, rate in found.rates.items():
             self._queues[zone] = EvictionQueue(rate)
 
@@ -113,8 +113,8 @@ class NodeLifecycleController:
     def heeds_pods(self) -> bool:
         """Whether pods may come to a node that lets them stay for a while only."""
         # Nobody comes to a node that is silent, but for those that tolerate that it is.
-        state = self._state
-        return any(state.node_alive[row] and int(state.node_state[row]) not in _READY for row in self._evicting)
+        code, alive = self._state.node_state.item, self._state.node_alive.item
+        return any(code(row) not in _READY and alive(row) for row in self._evicting)
 
     # -- what others say ---------------------------------------------------------------
 
@@ -126,7 +126,7 @@ class NodeLifecycleController:
     # -- the loop --------------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._changed or self._evicts_others():
+        if self._changed or (self._state.version != self._passed and self._evicts_others()):
             return now_ns
         times = [] if self._pass_ns is None else [self._pass_ns]
         if self._due:
@@ -135,7 +135,7 @@ class NodeLifecycleController:
             token_ns = queue.next_ns(now_ns)
             if token_ns is not None:
                 times.append(-(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
-        return min(times, default=None)
+        return min(times) if times else None
 
     def run_once(self, now_ns: int) -> None:
         for row in sorted(self._changed):
@@ -143,9 +143,12 @@ class NodeLifecycleController:
                 self._taint_no_schedule(row)
                 self._watch(row, now_ns)
         self._changed.clear()
-        for row in self._concerned(self._seen):
+        # Nodes that went evict nobody, and thousands go in a week.
+        self._evicting = {row: taints for row, taints in self._evicting.items() if self._state.node_alive[row]}
+        done = self._state.record(self._seen)
+        for row in self._concerned(done):
             self._watch(row, now_ns)
-        if self._some_silent and self._came_or_went(self._seen):
+        if self._were_silent and _came_or_went(done) and not self._is_as_passed():
             self._pass_soon(now_ns)
         if self._pass_ns is not None and self._pass_ns <= now_ns:
             self._pass_ns = None
@@ -170,7 +173,8 @@ class NodeLifecycleController:
             return True
         taints = self._taints(row)
         wanted = tuple(no_execute_taints(self._ready(row), taints))
-        if wanted != taints:
+        # In any order: others may have added theirs behind it.
+        if set(wanted) != set(taints):
             self._state.update_node(row, taints=wanted)
             added = [taint.key for taint in wanted if taint not in taints]
             self._tell("TaintAdded" if added else "TaintRemoved", row, ", ".join(added), now_ns)
@@ -189,22 +193,26 @@ class NodeLifecycleController:
         state = self._state.node_state
         return np.asarray((state == UNKNOWN) | (state == NOT_READY))
 
-    def _any_there(self, rows: np.ndarray) -> bool:
-        return bool((rows & self._state.node_alive).any())
+    def _there(self, rows: np.ndarray) -> list[int]:
+        found: list[int] = (rows & self._state.node_alive).nonzero()[0].tolist()
+        return found
+
+    def _is_as_passed(self) -> bool:
+        """Whether a pass would find the same nodes silent as the last, and all zones as they were."""
+        self._know_nodes()
+        silent = self._silent()
+        found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
+        return found.states == self._states and self._there(silent) == self._were_silent
 
     def _pass_soon(self, now_ns: int) -> None:
         # At the next pass, which may be now; a queue's token is taken in a pass as well.
         at_ns = -(-now_ns // self._period_ns) * self._period_ns
         self._pass_ns = at_ns if self._pass_ns is None else min(self._pass_ns, at_ns)
 
-    def _came_or_went(self, since: int) -> bool:
-        verbs = self._state.record(since).verb
-        return bool(((verbs == _ADDED) | (verbs == _REMOVED)).any())
-
     def _pass(self, now_ns: int) -> None:
         self._know_nodes()
         silent = self._silent()
-        self._some_silent = self._any_there(silent)
+        self._were_silent = self._there(silent)
         for row in self._suspects(silent):
             self._judge(row, bool(silent[row]), now_ns)
         found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
@@ -222,12 +230,11 @@ class NodeLifecycleController:
 
     def _suspects(self, silent: np.ndarray) -> list[int]:
         """The nodes that a pass may do something about: those that are silent, wait in a queue, or have its taint."""
-        taints = self._state.node_columns().taints
-        # The last is for the code -1, of a node without taints.
-        marked = np.array([*(tuple(no_execute_taints("True", value)) != value for value in taints.values), False])
-        rows = silent | marked[taints.codes]
+        rows = silent.copy()
+        for row, taints in self._evicting.items():
+            rows[row] |= tuple(no_execute_taints("True", taints)) != taints
         rows[[int(name) for queue in self._queues.values() for name in queue]] = True
-        return np.flatnonzero(rows & self._state.node_alive).tolist()
+        return self._there(rows)
 
     def _judge(self, row: int, silent: bool, now_ns: int) -> None:
         if not silent:
@@ -269,15 +276,14 @@ class NodeLifecycleController:
         known, count = len(self._zone_of), self._state.node_count
         if known == count:
             return
-        labels = self._state.node_columns().labels
         index = {zone: code for code, zone in enumerate(self._zones)}
-        zone_of, counts = self._zone_of.tolist(), self._counts.tolist()
+        zone_of, counts = [], []
         for row in range(known, count):
-            own = {key: value for key, column in labels.items() if (value := column[row]) is not None}
+            own = self._state.node_labels(row)
             zone_of.append(index.setdefault(zone_key(own), len(index)))
             counts.append(not excluded_from_disruption(own))
         self._zones = list(index)
-        self._zone_of, self._counts = np.array(zone_of, dtype=np.int64), np.array(counts, dtype=np.bool_)
+        self._zone_of, self._counts = np.append(self._zone_of, zone_of), np.append(self._counts, counts)
 
     # -- eviction by taint ------------------------------------------------------------------------
 
@@ -285,31 +291,25 @@ class NodeLifecycleController:
         """Whether somebody changed taints that evict, or pods came to where there are some, since it was last asked;
         or nodes came or went while others are silent."""
         version = self._state.version
-        if version != self._passed:
-            since = max(self._seen, self._passed)
-            if self._concerned(since) or (self._some_silent and self._came_or_went(since)):
+        if version > self._seen:
+            done = self._state.record(max(self._seen, self._passed))
+            if (self._were_silent and _came_or_went(done)) or self._concerned(done):
                 return True
-            self._passed = version
+        self._passed = version
         return False
 
-    def _concerned(self, since: int) -> list[int]:
-        """Nodes whose NoExecute taints aren't those that are known, and those that have some and got pods since."""
-        state = self._state
-        done = state.record(since)
+    def _concerned(self, done: Record) -> list[int]:
+        """Nodes whose NoExecute taints aren't those that are known, and those that have some and got pods."""
+        verbs = done.verb.tobytes()
         found: set[int] = set()
-        rows = done.node[(done.verb == _ADDED) | (done.verb == _UPDATED)]
-        if len(rows):
-            taints = state.node_columns().taints
-            # The last is for the code -1, of a node without taints.
-            evicting = np.array([*(bool(_no_execute(value)) for value in taints.values), False])
-            rows = np.unique(rows[evicting[taints.codes[rows]] | np.isin(rows, [*self._evicting])])
+        if _ADDED in verbs or _UPDATED in verbs:
             found.update(
                 row
-                for row in rows[state.node_alive[rows]].tolist()
-                if _no_execute(self._taints(row)) != self._evicting.get(row, ())
+                for row in {*done.node[(done.verb == _ADDED) | (done.verb == _UPDATED)].tolist()}
+                if self._state.node_alive[row] and _no_execute(self._taints(row)) != self._evicting.get(row, ())
             )
-        if self._evicting:
-            found.update(self._evicting.keys() & set(done.node[done.verb == _BOUND].tolist()))
+        if self._evicting and not self._evicting.keys().isdisjoint(done.node.tolist()):
+            found.update(self._evicting.keys() & done.node[done.verb == _BOUND].tolist())
         return sorted(found)
 
     def _watch(self, row: int, now_ns: int) -> None:
@@ -374,3 +374,8 @@ class NodeLifecycleController:
 
 def _no_execute(taints: Taints) -> Taints:
     return tuple(taint for taint in taints if taint.effect == "NoExecute")
+
+
+def _came_or_went(done: Record) -> bool:
+    verbs = done.verb.tobytes()
+    return _ADDED in verbs or _REMOVED in verbs
