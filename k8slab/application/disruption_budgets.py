@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import repeat
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.disruption import (
     BudgetPod,
     BudgetSpec,
@@ -28,7 +28,7 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
 
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
-_ENDED: Final = (POD_PHASES.index(PodPhase.SUCCEEDED), POD_PHASES.index(PodPhase.FAILED))
+_HAS_ENDED: Final = np.array([phase in (PodPhase.SUCCEEDED, PodPhase.FAILED) for phase in POD_PHASES])
 _PHASE_NAMES: Final = tuple(phase.value.capitalize() for phase in POD_PHASES)
 
 
@@ -50,18 +50,30 @@ class Budget:
     workload: str = ""
 
 
+class _Counted(NamedTuple):
+    """A status, which holds at these instants and scales while nothing is done to the budget's pods."""
+
+    status: BudgetStatus
+    instants: range
+    owners: list[int]
+    scales: list[int]
+
+
 class DisruptionBudgets:
     """All budgets of a cluster, and what they remember of evictions.
 
     scales : the controllers' scales, of which percentages are taken
 
-    A pod's labels are looked at once, when the pod is first asked for. A status is counted
-    anew whenever it is asked for: the disruption controller of a cluster does the same a
+    A pod's labels are looked at once, when the pod is first asked for. A status is that of
+    the instant it is asked for: the disruption controller of a cluster counts the same a
     little later.
     """
 
     # Where several decide: what there is of it beside the state.
-    MEMORY: Final = ("_disrupted", "_known", "_members", "_owners", "_protected_by", "budgets")
+    MEMORY: Final = (
+        "_counted", "_disrupted", "_is_protected", "_known", "_members", "_owners", "_protected_by", "_seen",
+        "_some_bare", "budgets",
+    )  # fmt: skip
 
     def __init__(
         self, state: ClusterStatePort, budgets: Iterable[Budget] = (), *, scales: ScalePort | None = None
@@ -72,7 +84,12 @@ class DisruptionBudgets:
         self._owners = [self._owner(budget) for budget in self.budgets]
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by: dict[int, tuple[int, ...]] = {}
+        self._is_protected: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
+        self._some_bare = False
         self._known = 0
+        # By budget, as of this version of the state.
+        self._counted: dict[int, _Counted] = {}
+        self._seen = state.version
         self._disrupted: list[dict[str, int]] = [{} for _ in self.budgets]
         names = [budget.name for budget in self.budgets]
         for name in names:
@@ -99,17 +116,34 @@ class DisruptionBudgets:
         """int64[]: rows of the pods that a budget protects, which are there and haven't ended."""
         self._look_at_new_pods()
         rows, state = self._members[number], self._state
-        ended = np.isin(state.pod_phase[rows], _ENDED)
+        ended = _HAS_ENDED.take(state.pod_phase[rows])
         # Those that ended or went don't come back; others may have a row before they are there.
         gone = ended | (~state.pod_alive[rows] & (state.pod_last_node[rows] >= 0))
-        if gone.any():
+        if np.count_nonzero(gone):
             rows = self._members[number] = rows[~gone]
         return np.asarray(rows[state.pod_alive[rows]])
 
     def protects(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: pods that some budget protects, or will once they are there."""
         self._look_at_new_pods()
-        return np.isin(pod_rows, [*self._protected_by])
+        return self._is_protected[pod_rows] if self.budgets else np.zeros(len(pod_rows), dtype=np.bool_)
+
+    @property
+    def protect_bare_pods(self) -> bool:
+        """Whether a pod of no workload has a budget, or will once it is there."""
+        self._look_at_new_pods()
+        return self._some_bare
+
+    def among(self, pod_rows: Ints) -> dict[int, list[int]]:
+        """The budgets that protect some of these pods, ascending, and which: as places in `pod_rows`."""
+        found: dict[int, list[int]] = {}
+        (places,) = self.protects(pod_rows).nonzero()
+        if not len(places):
+            return found
+        for place, row in zip(places.tolist(), pod_rows[places].tolist(), strict=True):
+            for number in self._protected_by[row]:
+                found.setdefault(number, []).append(place)
+        return dict(sorted(found.items()))
 
     def holds_for_good(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
         """bool[n]: pods that aren't evicted however long one asks: their budget blocks wholly, or they have several."""
@@ -128,9 +162,26 @@ class DisruptionBudgets:
 
     def status(self, number: int, now_ns: int) -> BudgetStatus:
         """What a budget allows now."""
+        if self._seen != self._state.version:
+            self._forget_touched()
+        known = None if self._disrupted[number] else self._counted.get(number)
+        if known is None or int(now_ns) not in known.instants or known.scales != [*map(self._scale, known.owners)]:
+            known = self._counted[number] = self._count(number, now_ns)
+        return known.status
+
+    def _forget_touched(self) -> None:
+        """Budgets are counted anew once something was done to a pod of theirs."""
+        if self._counted:
+            rows = self._state.touched(self._seen)
+            for number in self.among(rows[rows >= 0]):
+                self._counted.pop(number, None)
+        self._seen = self._state.version
+
+    def _count(self, number: int, now_ns: int) -> _Counted:
         state = self._state
         rows = self.members(number)
-        ready = state.pod_ready_ns[rows] <= now_ns
+        ready_ns = state.pod_ready_ns[rows]
+        ready = ready_ns <= now_ns
         leaving = state.pod_leaving[rows] != 0
         controllers, scales = self._controllers(rows)
         disrupted = self._disrupted[number]
@@ -139,7 +190,9 @@ class DisruptionBudgets:
         pods = list(map(_budget_pod, names, controllers, ready.tolist(), leaving.tolist()))
         status = budget_status(self.budgets[number].spec, pods, scales, disrupted, now_ns)
         self._disrupted[number] = dict(status.disrupted_pods)
-        return status
+        instants = range(now_ns, min(ready_ns[~ready].tolist(), default=NEVER))
+        owners = sorted({*state.pod_owner[rows].tolist()} - {-1})
+        return _Counted(status, instants, owners, [*map(self._scale, owners)])
 
     def admit(self, pod_row: int, now_ns: int) -> tuple[Eviction, str]:
         """What the API answers to an eviction of this pod, and why; if it is admitted, the budget remembers it."""
@@ -164,8 +217,13 @@ class DisruptionBudgets:
             return
         rows = np.arange(self._known, count)
         self._known = count
-        for number, budget in enumerate(self.budgets):
-            mine = rows[self._mask(budget, self._owners[number], rows)]
+        if count > len(self._is_protected):
+            self._is_protected = np.pad(self._is_protected, (0, count))
+        owners = {None, *self._state.pod_owner[rows].tolist()}
+        for number in [number for number, owner in enumerate(self._owners) if owner in owners]:
+            mine = rows[self._mask(self.budgets[number], self._owners[number], rows)]
+            self._is_protected[mine] = True
+            self._some_bare |= bool(np.count_nonzero(self._state.pod_owner[mine] < 0))
             self._members[number] = np.concatenate([self._members[number], mine])
             for row in mine.tolist():
                 self._protected_by[row] = (*self._protected_by.get(row, ()), number)
@@ -188,7 +246,7 @@ class DisruptionBudgets:
         """What owns each of a budget's pods, and how many pods each owner is asked to run."""
         owners = self._state.pod_owner[rows]
         found = [str(owner) if owner >= 0 else None for owner in owners.tolist()]
-        scales = {str(owner): self._scale(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
+        scales = {str(owner): self._scale(owner) for owner in {*owners.tolist()} - {-1}}
         bare = np.flatnonzero(owners < 0)
         if len(bare):
             # Controllers that the pods' specs name aren't here. Their pods are never lost, but wait for another node:

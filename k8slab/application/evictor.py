@@ -127,7 +127,7 @@ class Evictor:
 
         known : pod row -> why it was refused before, which isn't told again; takes what is refused now
         """
-        if not self.budgets.budgets:
+        if not np.count_nonzero(self.budgets.protects(pod_rows)):
             self.delete(pod_rows, reason, now_ns)
             return np.ones(len(pod_rows), dtype=np.bool_)
         known = {} if known is None else known
@@ -212,7 +212,7 @@ class Evictor:
         if over:
             rows = np.array([*dict.fromkeys(over)], dtype=np.int64)
             if self._lost:
-                rows = rows[~np.isin(self._state.pod_node[rows], list(self._lost))]
+                rows = rows[~self._are_lost(rows)]
             self._end(rows)
         for drain in sorted(self._drains.values(), key=lambda one: (one.since_ns, one.node_row)):
             if drain.next_ns <= now_ns:
@@ -235,12 +235,15 @@ class Evictor:
     def _begin_to_end(self, rows: Ints, now_ns: int, grace_ns: int, why: int = DELETED) -> None:
         state = self._state
         if self._lost:
-            given_up = np.isin(state.pod_node[rows], list(self._lost)) & (state.pod_owner[rows] < 0)
+            given_up = self._are_lost(rows) & (state.pod_owner[rows] < 0)
             self._end(rows[given_up])
             rows = rows[~given_up]
         if len(rows):
             state.set_leaving(rows, why)
             self._end_after(rows, now_ns + grace_ns)
+
+    def _are_lost(self, rows: Ints) -> Mask:
+        return np.array([node in self._lost for node in self._state.pod_node[rows].tolist()], dtype=np.bool_)
 
     def _end_after(self, rows: Ints, at_ns: int) -> None:
         self._numbers += 1
@@ -248,11 +251,12 @@ class Evictor:
 
     def _end_leaving(self, node_row: int) -> None:
         rows = self._state.pods_on(node_row)
-        if len(rows):
-            self._end(rows[self._state.pod_leaving[rows] != 0])
+        self._end(rows[self._state.pod_leaving[rows] != 0])
 
     def _end(self, rows: Ints) -> None:
         """Pods that ended: a workload's is removed, as is one that was leaving before; a bare one waits for a node."""
+        if not len(rows):
+            return
         state = self._state
         rows = rows[state.pod_alive[rows] & (state.pod_node[rows] >= 0)]
         gone = state.pod_owner[rows] >= 0

@@ -233,15 +233,15 @@ class ScaleDown:
 
     @property
     def may_look_later(self) -> bool:
-        """Whether `look` finds the same once other pods have come and ended: it asks nothing that nobody remembers."""
+        """Whether `look` finds the same once bare pods have come and ended: it asks nothing that nobody remembers."""
         by_policy = self._policy.scores or np.count_nonzero(self._fits.relational)
-        return not (by_policy or self._budgets.budgets or self._skips or self._running.some_are_expendable)
+        return not (by_policy or self._budgets.protect_bare_pods or self._skips or self._running.some_are_expendable)
 
     def _could_go(self, candidates: Ints, kept: Kept, now_ns: int) -> Ints:
         """Those whose pods could all run elsewhere, one after another; the others aren't tried again for a while."""
         candidates, rows, begins = self._snapshot.line_up(candidates, kept)
         kinds = self._running.owned_kinds(rows)
-        guards, allowed = self._guarded(rows, kinds, now_ns)
+        guards, allowed = self._guarded(rows, now_ns)
         classes = self._fits.class_of(rows)
         if self._policy.scores or self._fits.any_relational(classes[kinds == MOVES]):
             goes = self._try_by_policy(candidates, begins, rows, kinds, kept, guards, allowed)
@@ -253,16 +253,16 @@ class ScaleDown:
             self._remembered.update(dict.fromkeys(stuck, now_ns + self._rules.remember_ns))
         return np.asarray(candidates[goes])
 
-    def _guarded(self, rows: Ints, kinds: Kinds, now_ns: int) -> tuple[Mask, Ints]:
-        """bool[B, n]: those of these pods that move and that a disruption budget protects, by budgets that have some;
+    def _guarded(self, rows: Ints, now_ns: int) -> tuple[Mask, Ints]:
+        """bool[B, n]: those of these pods that a disruption budget protects, by budgets that have some;
         int64[B]: how many each lets go now."""
-        guards, allowed = [], []
-        for number in range(len(self._budgets.budgets)):
-            mine = np.isin(rows, self._budgets.members(number)) & (kinds == MOVES)
-            if mine.any():
-                guards.append(mine)
-                allowed.append(self._budgets.status(number, now_ns).disruptions_allowed)
-        return np.array(guards, dtype=np.bool_).reshape(len(guards), len(rows)), np.array(allowed, dtype=np.int64)
+        among = self._budgets.among(rows)
+        guards = np.zeros((len(among), len(rows)), dtype=np.bool_)
+        for k, places in enumerate(among.values()):
+            for place in places:
+                guards[k, place] = True
+        allowed = [self._budgets.status(number, now_ns).disruptions_allowed for number in among]
+        return guards, np.array(allowed, dtype=np.int64)
 
     def _try_by_policy(
         self, candidates: Ints, begins: Ints, rows: Ints, kinds: Kinds, kept: Kept, guards: Mask, allowed: Ints

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import chain
 
 import numpy as np
 import numpy.typing as npt
@@ -164,16 +165,23 @@ class CandidateFinder:
         for place in np.flatnonzero(kinds > STAYS).tolist():
             why = f"{BLOCKED_BY[int(kinds[place])]}: {state.pod_name(int(rows[place]))}"
             self._block(able, nodes[place : place + 1], why)
-        evicted, held_by = kinds == MOVES, np.zeros(len(rows), dtype=np.int64)
-        for number, budget in enumerate(self._budgets.budgets):
-            mine = np.isin(rows, self._budgets.members(number)) & evicted
-            held_by += mine
+        if self._budgets.budgets:
+            self._block_by_budgets(able, rows[kinds == MOVES], nodes[kinds == MOVES], now_ns)
+
+    def _block_by_budgets(self, able: Mask, rows: Ints, nodes: Ints, now_ns: int) -> None:
+        """rows, nodes : pods that would be evicted, and where they are"""
+        state, among = self._state, self._budgets.among(rows)
+        for number, places in among.items():
+            if self._budgets.status(number, now_ns).disruptions_allowed > 0:
+                continue
+            budget, mine = self._budgets.budgets[number], np.array(places)
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
-                mine &= state.pod_ready_ns[rows] <= now_ns
-            if mine.any() and self._budgets.status(number, now_ns).disruptions_allowed < 1:
+                mine = mine[state.pod_ready_ns[rows[mine]] <= now_ns]
+            if len(mine):
                 self._block(able, np.unique(nodes[mine]), f"pdb {budget.name} prevents pod evictions")
                 ready_ns = state.pod_ready_ns[self._budgets.members(number)]
                 self.changes_ns = min(self.changes_ns, int(ready_ns[ready_ns > now_ns].min(initial=NEVER)))
+        held_by = np.bincount(np.fromiter(chain.from_iterable(among.values()), dtype=np.int64))
         # The eviction API refuses them, whatever their budgets allow.
         for place in np.flatnonzero(held_by > 1).tolist():
             why = f"several pdbs prevent pod evictions: {state.pod_name(int(rows[place]))}"
