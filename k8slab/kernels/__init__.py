@@ -9,9 +9,9 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from k8slab.kernels import churn, claims, cluster_snapshot, course, play, refit, scale_down, timers
+    from k8slab.kernels import churn, claims, cluster_snapshot, course, draws, play, refit, scale_down, timers
 
-__all__ = ["churn", "claims", "cluster_snapshot", "course", "play", "refit", "scale_down", "timers"]
+__all__ = ["churn", "claims", "cluster_snapshot", "course", "draws", "play", "refit", "scale_down", "timers"]
 
 
 def __getattr__(name: str) -> ModuleType:

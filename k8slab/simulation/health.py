@@ -220,7 +220,7 @@ class _Loops:
             world.calendar.add(loop)
         if slow:
             # Only pods of workloads have probes.
-            world.kubelets.on_start(self._started, lambda starts: NEVER)
+            world.kubelets.on_start(self._started, lambda starts: [])
 
     def break_pods(self, faults: Sequence[Fault]) -> None:
         """Add the loops that end or hang containers."""

@@ -16,6 +16,8 @@ from k8slab.simulation.timers import Timers
 from k8slab.state.tables import Column
 
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
+# When something happens to a container, its pod's row, and when it started.
+Strike = tuple[int, int, int]
 
 
 class Starts(NamedTuple):
@@ -50,8 +52,11 @@ class Kubelets:
         # How often nodes went down or came back.
         self.turns = 0
         self._watchers: list[Callable[[Starts], None]] = []
-        self._foresees: list[Callable[[Starts], int] | None] = []
+        self._foresees: list[Callable[[Starts], list[Strike]] | None] = []
         self._begun = Column(np.int64)
+        # Pods whose next start may concern a watcher: of most it is foreseen, all at once, that their first doesn't.
+        self._at_risk = Column(np.bool_, fill=True)
+        self._is_foreseen = False
         self._seen = state.version
 
     # -- what others say ------------------------------------------------------------
@@ -60,26 +65,28 @@ class Kubelets:
         """How long these pods run each time they are started; NEVER, as for all others, for on and on."""
         self._grow()
         self._lifetime.view[pod_rows] = lifetime_ns
+        self._at_risk.view[pod_rows] = True
 
     def on_start(
         self,
         watcher: Callable[[Starts], None],
-        foresee: Callable[[Starts], int] | None = None,
+        foresee: Callable[[Starts], list[Strike]] | None = None,
     ) -> None:
         """Call this when containers start.
 
-        foresee : of the same, for pods that no workload owns and that have yet to start: when the watcher would
-                  first make something happen to one of them, NEVER if it won't; it changes nothing. Without it
-                  nobody can look ahead over starts
+        foresee : of the same, for pods that no workload owns and that have yet to start: what the watcher would make
+                  happen to them, so long after their start whenever that is; it changes nothing. The watcher may not
+                  hear of those of which it foresaw nothing. Without it nobody can look ahead over starts
         """
         self._watchers.append(watcher)
         self._foresees.append(foresee)
+        self._at_risk.view[:], self._is_foreseen = True, False
 
     def halt(self, node_rows: Ints, now_ns: int) -> None:
         """These nodes are down: what runs there stops, and doesn't end."""
         self._catch_up()
         self._mark(node_rows, True)
-        pods = self._pods_on(node_rows)
+        pods = self._state.pods_on(node_rows)
         self._timers.cancel(pods)
         ready_ns = self._state.pod_ready_ns[pods]
         self._never_ready(pods[(ready_ns > now_ns) & (ready_ns < NEVER)])
@@ -87,7 +94,7 @@ class Kubelets:
     def resume(self, node_rows: Ints, now_ns: int) -> None:
         """These nodes are up again: the containers of the pods that still are theirs start anew."""
         self._mark(node_rows, False)
-        pods = self._pods_on(node_rows)
+        pods = self._state.pods_on(node_rows)
         if len(pods):
             self._state.restart(pods, now_ns)
 
@@ -100,11 +107,16 @@ class Kubelets:
         """bool[n]: which of these nodes are down; none where there is no node."""
         if not self._any_down:
             return np.zeros(np.shape(node_rows), dtype=np.bool_)
-        known = (node_rows >= 0) & (node_rows < len(self._is_down.view))
-        return np.asarray(known & self._is_down.view[np.where(known, node_rows, 0)])
+        self._know_nodes()
+        return np.asarray(self._is_down.view.take(node_rows) & (node_rows >= 0))
+
+    def _know_nodes(self) -> None:
+        missing = self._state.node_count - len(self._is_down.view)
+        if missing:
+            self._is_down.extend(missing)
 
     def _mark(self, node_rows: Ints, down: bool) -> None:
-        self._is_down.extend(max(0, self._state.node_count - len(self._is_down.view)))
+        self._know_nodes()
         self._is_down.view[node_rows] = down
         self._any_down = bool(self._is_down.view.any())
         self.turns += 1
@@ -117,7 +129,7 @@ class Kubelets:
     @property
     def foreseeable(self) -> bool:
         """Whether it can be told ahead what comes of containers that start."""
-        return all(foresee is not None for foresee in self._foresees)
+        return None not in self._foresees
 
     # -- for whoever lives through many instants at once ----------------------------------
 
@@ -138,23 +150,43 @@ class Kubelets:
             at_ns, pods = at_ns[:known], pods[:known]
         return (at_ns, pods), before_ns
 
-    def foreseen(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> int:
+    def foreseen(self, pod_rows: Ints, start_ns: Ints | int) -> int:
         """When something first happens to one of these pods, that start then, before it ends; NEVER if nothing does."""
         if not len(pod_rows):
             return NEVER
-        starts = self._starts(pod_rows, start_ns, end_ns)
-        return min(foresee(starts) for foresee in self._foresees if foresee is not None)
+        self._grow()
+        if not self._is_foreseen:
+            self._foresee_all()
+        if not np.count_nonzero(self._at_risk.view[pod_rows]):
+            return NEVER
+        return min(self._strikes(pod_rows, start_ns), default=(NEVER,))[0]
+
+    def _foresee_all(self) -> None:
+        rows = np.flatnonzero((self._state.pod_owner < 0) & (self._begun.view == 0))
+        self._at_risk.view[rows], self._is_foreseen = False, True
+        self._at_risk.view[[row for _, row, _ in self._strikes(rows, 0)]] = True
+
+    def _strikes(self, pod_rows: Ints, start_ns: Ints | int) -> list[Strike]:
+        start_ns = np.full(len(pod_rows), start_ns)
+        starts = self._starts(pod_rows, start_ns, self.ends_of(pod_rows, start_ns))
+        return [strike for foresee in self._foresees if foresee is not None for strike in foresee(starts)]
+
+    def ends_of(self, pod_rows: Ints, start_ns: Ints | int) -> Ints:
+        """int64[n]: when these pods end if they start then."""
+        return np.asarray(start_ns + np.minimum(self.lifetime(pod_rows), NEVER - start_ns))
 
     def started(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> None:
         """These pods' containers started; somebody else minds when they end."""
-        if self._watchers:
+        if not self._watchers:
+            return
+        if np.count_nonzero(self._at_risk.view[pod_rows]):
             starts = self._starts(pod_rows, start_ns, end_ns)
-            self._begun.view[pod_rows] += 1
             for watcher in self._watchers:
                 watcher(starts)
+        self._begun.view[pod_rows] += 1
+        self._at_risk.view[pod_rows] = True
 
     def _starts(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> Starts:
-        self._grow()
         before = self._begun.view[pod_rows]
         again = before.nonzero()[0]
         return Starts(pod_rows, start_ns, end_ns, again, before[again])
@@ -205,7 +237,7 @@ class Kubelets:
             lost = self.down(self._state.pod_node[pod_rows])
             self._never_ready(pod_rows[lost])
             pod_rows = pod_rows[~lost]
-        ends = at_ns + np.minimum(self._lifetime.view[pod_rows], NEVER - at_ns)
+        ends = self.ends_of(pod_rows, at_ns)
         if at_ns < NEVER and self._watchers:
             self.started(pod_rows, np.full(len(pod_rows), at_ns), ends)
         self.put_back(ends, pod_rows)
@@ -220,7 +252,4 @@ class Kubelets:
             self._timers.extend(missing)
             self._lifetime.extend(missing)
             self._begun.extend(missing)
-
-    def _pods_on(self, node_rows: Ints) -> Ints:
-        return self._state.pods_on(node_rows)
-
+            self._at_risk.extend(missing)

@@ -12,18 +12,17 @@ from zlib import crc32
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.application.calendar import Rank
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import MEMORY
-from k8slab.simulation.kubelets import Starts
+from k8slab.simulation.kubelets import Starts, Strike
 from k8slab.simulation.usage import PodUsage
 from k8slab.state import ClusterState
 from k8slab.state.tables import Column
 
 Ends = Callable[[Ints, str, int, int], object]
-# When it strikes, which row, and when that pod's container started.
-_Strike = tuple[int, int, int]
 
 
 def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
@@ -31,10 +30,8 @@ def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
 
     With PodMarks nobody's draw depends on what else happens in a run, or in which order.
     """
-    from k8slab.kernels.draws import mix
-
     mixed = np.empty(len(marks), dtype=np.uint64)
-    mix(np.uint64(seed), marks, attempts, mixed)
+    kernels.draws.mix(np.uint64(seed), marks, attempts, mixed)
     return np.asarray(((mixed >> np.uint64(11)).astype(np.float64) + 0.5) / 2.0**53)
 
 
@@ -55,8 +52,8 @@ class PodMarks:
 
     def __call__(self, pod_rows: Ints) -> Ints:
         """int64[n]"""
-        new = np.arange(len(self._marks.view), self._state.pod_count)
-        if len(new):
+        if len(self._marks.view) < self._state.pod_count:
+            new = np.arange(len(self._marks.view), self._state.pod_count)
             self._marks.extend(len(new), self._of(new))
         return np.asarray(self._marks.view[pod_rows])
 
@@ -107,23 +104,17 @@ class ContainerFaults:
         self._reason = reason
         self._exit_code = exit_code
         self._down = down
-        self._heap: list[_Strike] = []
+        self._heap: list[Strike] = []
         # Most pods are started once: that draw is made for all rows at once, those after it as they come.
         self._first = Column(np.int64)
 
     def started(self, starts: Starts) -> None:
         """Containers started."""
-        for strike in self._strikes(starts):
+        for strike in self.foresee(starts):
             heapq.heappush(self._heap, strike)
 
-    def foresee(self, starts: Starts) -> int:
-        """When it would first end one of these containers; NEVER if they end before."""
-        return min((at_ns for at_ns, _, _ in self._strikes(starts)), default=NEVER)
-
-    def _strikes(self, starts: Starts) -> list[_Strike]:
+    def foresee(self, starts: Starts) -> list[Strike]:
         """When it strikes which row, and when that started: of those that don't end before."""
-        from k8slab.kernels.draws import struck
-
         known, count = len(self._first.view), self._state.pod_count
         if known < count:
             new = np.arange(known, count)
@@ -132,13 +123,14 @@ class ContainerFaults:
         if len(again):
             after = self._first.view[rows]
             after[again] = self._after(rows[again], before)
-            places = np.flatnonzero(after < end_ns - start_ns)
+            places = (after < end_ns - start_ns).nonzero()[0]
             after = after[places]
         else:
             places = np.empty(len(rows), dtype=np.int64)
-            places = places[: struck(self._first.view, rows, start_ns, end_ns, places)]
-            if not len(places):
+            count = kernels.draws.struck(self._first.view, rows, start_ns, end_ns, places)
+            if not count:
                 return []
+            places = places[:count]
             after = self._first.view[rows[places]]
         return list(
             zip((start_ns[places] + after).tolist(), rows[places].tolist(), start_ns[places].tolist(), strict=True)
@@ -158,6 +150,9 @@ class ContainerFaults:
             rows = self._still(rows, now_ns)
         if len(rows):
             self._ends(rows, self._reason, self._exit_code, now_ns)
+        # No stretch need end for a container that was evicted long ago.
+        while self._heap and not self._runs_since(*self._heap[0][1:]):
+            heapq.heappop(self._heap)
 
     def _still(self, rows: Ints, now_ns: int) -> Ints:
         """Those of them that it strikes now; others were given more since they started: it strikes later, or never."""
@@ -200,7 +195,7 @@ class MostlyIdleFaults(ContainerFaults):
         self._concerns = concerns
         self._tell = tell
         # Of the last look ahead: the strikes that concern nobody, in order, and the node of each; -1 for none to tell.
-        self._idle: list[tuple[_Strike, int]] = []
+        self._idle: list[tuple[Strike, int]] = []
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
         self._idle = []

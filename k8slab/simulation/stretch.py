@@ -11,7 +11,7 @@ import numpy.typing as npt
 from k8slab.application.calendar import FarSighted
 from k8slab.application.scheduling_controller import SchedulingController, Waiting
 from k8slab.application.workload_controller import WorkloadController
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.columns import Ints
 from k8slab.domain.devices import asked_units, counts_devices
 from k8slab.domain.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
@@ -141,10 +141,7 @@ class Stretch:
             if at_ns is not None and at_ns <= now_ns:
                 return False
         plain = self._scheduler.queue.plain
-        if self._kubelets.watched:
-            # What watches pods start can only say what comes of those that are bound as they come.
-            return not len(plain) and self._kubelets.foreseeable
-        return bool(np.count_nonzero(plain) == len(plain))
+        return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.foreseeable
 
     def _minds_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these pods take devices of their node, which are chosen when they are bound."""
@@ -176,12 +173,13 @@ class Stretch:
         at, rows = self._arrivals.ahead(before_ns)
         if len(at) > MOST:
             return self._comes(int(at[MOST]))
-        lasting = self._kubelets.lifetime(rows)
-        ordinary = self._ordinary(rows, lasting)
+        ordinary = self._ordinary(rows, self._kubelets.lifetime(rows))
         if np.count_nonzero(ordinary) < len(rows):
             return self._comes(int(at[ordinary.argmin()]))
         if self._kubelets.watched:
-            before_ns = min(before_ns, self._kubelets.foreseen(rows, at, _ends_of(at, lasting)))
+            # As if all started as soon as they can: who has to wait is struck later.
+            waiting_ns = self._kubelets.foreseen(self._scheduler.waiting_rows, self._clock.now())
+            before_ns = min(before_ns, waiting_ns, self._kubelets.foreseen(rows, at))
         return at, rows, before_ns
 
     def _ends(self, before_ns: int) -> tuple[Ends, int]:
@@ -202,7 +200,7 @@ class Stretch:
         if len(rows) > come:
             refusals[come:], since_ns[come:], sequence[come:] = queue.refusals, queue.since_ns, queue.sequence
             may_go &= state.pod_owner[rows] < 0
-        if some_may_wait and not self._kubelets.watched:
+        if some_may_wait:
             may_wait = state.plain(rows) & ~self._scheduler.helped_by_others_ever(rows)
         else:
             may_wait = np.zeros(len(rows), dtype=np.bool_)
@@ -231,7 +229,7 @@ class Stretch:
         self._placer.settle()
         bound = told.verb == BOUND
         at, rows = told.at_ns[bound], told.pod[bound]
-        ends = _ends_of(at, self._kubelets.lifetime(rows))
+        ends = self._kubelets.ends_of(rows, at)
         runs = self._state.pod_node[rows] >= 0
         self._kubelets.put_back(ends[runs], rows[runs])
         self._kubelets.started(rows, at, ends)
@@ -245,8 +243,3 @@ class Stretch:
         self._scheduler.lived(waiting, lived.sequence, lived.tried, lived.refused_ns, pods.row[lived.refused])
         self._kubelets.passed_over()
         self._workloads.passed_over()
-
-
-def _ends_of(at: Ints, lasting: Ints) -> Ints:
-    """When pods end that are bound then and run for so long."""
-    return at + np.minimum(lasting, NEVER - at)
