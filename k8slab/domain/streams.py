@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashlib import sha256
+from struct import unpack_from
 
 import numpy as np
 
@@ -28,7 +29,7 @@ class Streams:
     def sequence(self, name: str) -> np.random.SeedSequence:
         """The seed of a named stream, a child of the run's: its key is the name's digest."""
         digest = sha256(name.encode()).digest()
-        key = tuple(int.from_bytes(digest[at : at + 4], "little") for at in range(0, 16, 4))
+        key = unpack_from("<4I", digest)
         return np.random.SeedSequence(self.seed, spawn_key=key)
 
     def generator(self, name: str) -> np.random.Generator:

@@ -55,8 +55,12 @@ class FaultTimes(NamedTuple):
 
     def take(self, which: npt.NDArray[np.bool_] | Ints) -> FaultTimes:
         """Those rows, in this order."""
-        columns: Any = (column[which] for column in self)
+        columns: Any = [column[which] for column in self]
         return FaultTimes(*columns)
+
+
+_NONE: Final = np.zeros(0, dtype=np.int64)
+NO_FAULTS: Final = FaultTimes(_NONE, _NONE.astype(np.int8), _NONE, _NONE, np.zeros(0), _NONE.astype(np.int16))
 
 
 @dataclass(frozen=True)
@@ -125,6 +129,8 @@ def renewals(
     while len(running):
         start = now[running] + between.draw(len(running), rng)
         within = start < until_ns
+        if not np.count_nonzero(within):
+            break
         running, start = running[within], start[within]
         duration = lasting.draw(len(running), rng)
         parts.append((running, start, duration))
@@ -148,12 +154,14 @@ def fault_times(
 ) -> FaultTimes:
     """Faults of one effect, unsorted."""
     count = len(start_ns)
+    if not count:
+        return NO_FAULTS
     return FaultTimes(
         start_ns,
         np.full(count, effect, dtype=np.int8),
         node_row.astype(np.int64),
         duration_ns,
-        np.broadcast_to(np.asarray(value, dtype=np.float64), (count,)).copy(),
+        np.full(count, value, dtype=np.float64),
         np.zeros(count, dtype=np.int16),
     )
 
@@ -162,7 +170,7 @@ def together(parts: Iterable[FaultTimes]) -> FaultTimes:
     """All of them in order: by start, node and effect; `source` says from which part each is."""
     given = [part._replace(source=np.full(len(part.start_ns), s, dtype=np.int16)) for s, part in enumerate(parts)]
     if not given:
-        return fault_times(*_EMPTY)
+        return NO_FAULTS
     joined = FaultTimes(*(np.concatenate(columns) for columns in zip(*given, strict=True)))
     return joined.take(np.lexsort((joined.source, joined.effect, joined.node_row, joined.start_ns)))
 
@@ -213,6 +221,4 @@ def _reach(node: Ints, end: Ints) -> Ints:
     return end[by_end][np.maximum.accumulate(rank)]
 
 
-_NOTHING: Final = (np.zeros(0, dtype=np.int64),) * 3
-_EMPTY: Final = (np.zeros(0, dtype=np.int64), DOWN, np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64))
-
+_NOTHING: Final = (_NONE,) * 3

@@ -91,6 +91,19 @@ class Heartbeats:
         faults = self.faults.take(np.flatnonzero(self.faults.node_row == node_row))
         return self._arrivals(node_row, faults, from_ns, self.until_ns if until_ns is None else until_ns)
 
+    def go_unnoticed(self, faults: FaultTimes, detector: FailureDetector) -> bool:
+        """Whether it is plain at a glance that the detector suspects no node which has only these faults, by start.
+
+        So it is for most that join: a heartbeat is lost now and then.
+        """
+        longest_ns, heard_ns = getattr(detector, "patience_ns", 0) - 2 * self.interval_ns, -1
+        spells = zip(faults.effect.tolist(), faults.start_ns.tolist(), faults.duration_ns.tolist(), strict=True)
+        for effect, start_ns, duration_ns in spells:
+            if effect != SILENT or duration_ns > longest_ns or start_ns <= heard_ns:
+                return False
+            heard_ns = start_ns + duration_ns + self.interval_ns
+        return longest_ns >= 0
+
     # -- which heartbeats are looked at ----------------------------------------------
 
     def _of_all_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
@@ -108,7 +121,7 @@ class Heartbeats:
             asked = self.faults.take(mine[telling[mine]])
             begin, end = asked.start_ns - margin, _over(asked) + margin
             joined = self._joined(row)
-            if joined >= 0:
+            if joined >= 0 and getattr(detector, "patience_ns", 0) <= self.interval_ns:
                 # A detector may doubt a node that it has yet to get to know.
                 begin, end = np.append(begin, joined), np.append(end, joined + margin)
             if not len(begin):

@@ -4,18 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias
+from functools import cached_property
+from typing import TypeAlias
 
 import numpy as np
 
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.streams import Streams
 from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import DOWN, FaultTargets, FaultTimes, Weibull, arrivals, fault_times, together
+from k8slab.simulation.fault_times import (
+    DOWN,
+    NO_FAULTS,
+    FaultTargets,
+    FaultTimes,
+    Weibull,
+    arrivals,
+    fault_times,
+    together,
+)
 from k8slab.simulation.faults import CorrelatedFailures, GroupFailures, ListedFailures
 
 
-class Newcomer(NamedTuple):
+@dataclass(frozen=True)
+class Newcomer:
     """A node that joins.
 
     neighbours : label -> (row, name) of the nodes there now, itself not among them, that have its value of a label
@@ -26,6 +37,12 @@ class Newcomer(NamedTuple):
     labels: Mapping[str, str]
     at_ns: int
     neighbours: Callable[[str], list[tuple[int, str]]]
+
+    @cached_property
+    def alone(self) -> FaultTargets:
+        """A cluster of this node and no other."""
+        first = np.zeros(1, dtype=np.int32)
+        return FaultTargets(Names([self.name]), {key: Codes(first, (value,)) for key, value in self.labels.items()})
 
 
 @dataclass(frozen=True)
@@ -39,7 +56,6 @@ class Beginning:
 
 
 Draw: TypeAlias = Callable[[Newcomer], FaultTimes]
-_NONE: Final = together([])
 
 
 def drawing_for(fault: Fault, beginning: Beginning) -> Draw:
@@ -55,22 +71,23 @@ def drawing_for(fault: Fault, beginning: Beginning) -> Draw:
         return lambda node: _with_its_group(fault, beginning, node)
     if isinstance(fault, ListedFailures):
         return lambda node: _listed(fault, node)
-    if getattr(fault, "nodes", ()):
-        return lambda node: _NONE
+    if getattr(fault, "nodes", ()) or type(fault).draw is Fault.draw:
+        return lambda node: NO_FAULTS
     return lambda node: _alone(fault, beginning, node)
 
 
 def _alone(fault: Fault, beginning: Beginning, node: Newcomer) -> FaultTimes:
-    one = FaultTargets(Names([node.name]), {key: Codes.of([value]) for key, value in node.labels.items()})
     rng = beginning.streams.generator(f"faults/{fault.name}/{node.name}")
-    found = fault.draw(one, beginning.until_ns - node.at_ns, rng)
+    found = fault.draw(node.alone, beginning.until_ns - node.at_ns, rng)
+    if not len(found.start_ns):
+        return found
     return found._replace(start_ns=found.start_ns + node.at_ns, node_row=np.full_like(found.node_row, node.row))
 
 
 def _with_its_group(fault: GroupFailures, beginning: Beginning, node: Newcomer) -> FaultTimes:
     value = node.labels.get(fault.label)
     if value is None or (fault.values and value not in fault.values):
-        return _NONE
+        return NO_FAULTS
     column = beginning.targets.labels[fault.label]
     known = np.flatnonzero(column.equals(value)) if value in column.values else np.zeros(0, dtype=np.int64)
     if len(known):
@@ -96,6 +113,8 @@ def _listed(fault: ListedFailures, node: Newcomer) -> FaultTimes:
 def _from(found: FaultTimes, node: Newcomer) -> FaultTimes:
     """What is left of these when a node joins, as its own: it comes into an outage that lasts."""
     found = found.take(found.end_ns > node.at_ns)
+    if not len(found.start_ns):
+        return found
     start = np.maximum(found.start_ns, node.at_ns)
     return found._replace(
         start_ns=start, duration_ns=found.end_ns - start, node_row=np.full_like(found.node_row, node.row)
@@ -125,7 +144,7 @@ class _Correlated:
     def draw(self, node: Newcomer) -> FaultTimes:
         value = node.labels.get(self.fault.label)
         if value is None:
-            return _NONE
+            return NO_FAULTS
         rng = self.beginning.streams.generator(f"faults/{self.fault.name}/{node.name}")
         until = self.beginning.until_ns - node.at_ns
         strikes = node.at_ns + arrivals(1 / self.fault.ns("mtbf"), until, rng)
@@ -142,7 +161,7 @@ class _Correlated:
 
     def _follow(self, at: Ints, row: int, pair: str) -> FaultTimes:
         if not len(at):
-            return _NONE
+            return NO_FAULTS
         rng = self.beginning.streams.generator(f"faults/{self.fault.name}/{pair}")
         at = at[rng.random(len(at)) < self.fault.probability]
         return self._down(at + Weibull(self.fault.ns("lag")).draw(len(at), rng), row, rng)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
@@ -40,7 +41,7 @@ class NodeFaults:
         self._down = [_spells(faults, DOWN)]
         self._slow = [_spells(faults, SLOW)]
         # How many spells keep a node down now; those of the beginning are apart, those of later may overlap.
-        self._holds: dict[int, int] = {}
+        self._holds: Counter[int] = Counter()
         node, start, end = merged(*self._down[0][:3])
         self._changes = _changes([(node, start, end, True), *self._watched(self._slow[0])])
         self._done = 0
@@ -54,6 +55,8 @@ class NodeFaults:
 
     def add(self, faults: FaultTimes) -> None:
         """More of them, none of which began before now."""
+        if {DOWN, SLOW}.isdisjoint(faults.effect.tolist()):
+            return
         down, slow = _spells(faults, DOWN), _spells(faults, SLOW)
         self._down.append(down)
         self._slow.append(slow)
@@ -91,13 +94,14 @@ class NodeFaults:
 
     def _count(self, node: Ints, begins: npt.NDArray[np.bool_]) -> tuple[Ints, Ints]:
         """The nodes that are up again, and those that are down from now on, each ascending."""
-        rows, where = np.unique(node, return_inverse=True)
-        change = np.bincount(where, weights=np.where(begins, 1, -1), minlength=len(rows)).astype(np.int64)
-        before = np.array([self._holds.get(row, 0) for row in rows.tolist()], dtype=np.int64)
-        after = before + change
-        self._holds.update(zip(rows.tolist(), after.tolist(), strict=True))
-        assert not (after < 0).any(), f"nodes {rows[after < 0]} came back more often than they went"
-        return rows[(before > 0) & (after == 0)], rows[(before == 0) & (after > 0)]
+        holds = self._holds
+        before = {row: holds[row] for row in sorted(node.tolist())}
+        holds.update(node[begins].tolist())
+        holds.subtract(node[~begins].tolist())
+        assert all(holds[row] >= 0 for row in before), f"some of nodes {[*before]} came back more often than they went"
+        up = [row for row, held in before.items() if held and not holds[row]]
+        lost = [row for row, held in before.items() if holds[row] and not held]
+        return np.array(up, dtype=np.int64), np.array(lost, dtype=np.int64)
 
     def _resume(self, rows: Ints, now_ns: int) -> None:
         if len(rows):

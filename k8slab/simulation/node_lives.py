@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -10,7 +11,7 @@ import numpy as np
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.detectors import FailureDetector
 from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import FaultTargets, FaultTimes, together
+from k8slab.simulation.fault_times import NO_FAULTS, FaultTargets, FaultTimes
 from k8slab.simulation.heartbeats import Heartbeats
 from k8slab.simulation.newcomers import Beginning, Newcomer, drawing_for
 from k8slab.simulation.node_faults import NodeFaults, truth_rows
@@ -87,35 +88,31 @@ class NodeLives:
         known, there = len(self._first.phase_ns) + len(self._joined), self._world.state.node_count
         assert known == there, f"{there:,} nodes are there, and {known:,} told that they joined"
         drawn = self._draw(node_rows, now_ns)
-        touched = node_rows
+        new, struck = set(node_rows.tolist()), set(drawn.node_row.tolist())
         if len(drawn.start_ns):
             self._drawn.append(drawn)
             node_faults.add(drawn)
             self._world.sink.emit("faults", **truth_rows(self._on, drawn, self._world.until_ns))
-            for row in np.unique(drawn.node_row).tolist():
+            for row in struck:
                 self._of_row.setdefault(row, []).append(drawn.take(drawn.node_row == row))
-            touched = np.union1d(node_rows, drawn.node_row)
-        self._renew(touched, now_ns)
+        if struck - new or not self._first.go_unnoticed(drawn, self._detector):
+            self._renew(np.array(sorted(new | struck), dtype=np.int64), now_ns)
 
     def _draw(self, node_rows: Ints, now_ns: int) -> FaultTimes:
-        if not self._on:
-            return together([])
-        state = self._world.state
-        columns = state.node_columns()
-        found = []
-        for row in node_rows.tolist():
-            labels = {key: value for key, codes in columns.labels.items() if (value := codes[row]) is not None}
-
-            def neighbours(label: str, row: int = row) -> list[tuple[int, str]]:
-                codes = columns.labels[label].codes
-                there = np.flatnonzero(columns.alive & (codes == codes[row]))
-                return [(other, columns.names[other]) for other in there.tolist() if other != row]
-
-            node = Newcomer(row, columns.names[row], labels, now_ns, neighbours)
+        state, found = self._world.state, []
+        for row in node_rows.tolist() if self._on else ():
+            node = Newcomer(row, state.node_name(row), state.node_labels(row), now_ns, partial(self._neighbours, row))
             for k, draw in enumerate(self._draws):
                 times = draw(node)
-                found.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
+                if len(times.start_ns):
+                    found.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
         return _by_start(found)
+
+    def _neighbours(self, row: int, label: str) -> list[tuple[int, str]]:
+        columns = self._world.state.node_columns()
+        codes = columns.labels[label].codes
+        there = np.flatnonzero(columns.alive & (codes == codes[row]))
+        return [(other, columns.names[other]) for other in there.tolist() if other != row]
 
     def _renew(self, rows: Ints, now_ns: int) -> None:
         """Ask the detector anew of these nodes, alone."""
@@ -152,8 +149,6 @@ def removed_ns(world: World) -> Ints:
 def _by_start(parts: Sequence[FaultTimes]) -> FaultTimes:
     """Together, with their sources as they are."""
     if not parts:
-        return together([])
-    if len(parts) == 1:
-        return parts[0]
-    joined = FaultTimes(*(np.concatenate(columns) for columns in zip(*parts, strict=True)))
+        return NO_FAULTS
+    joined = parts[0] if len(parts) == 1 else FaultTimes(*map(np.concatenate, zip(*parts, strict=True)))
     return joined.take(np.lexsort((joined.source, joined.effect, joined.node_row, joined.start_ns)))
