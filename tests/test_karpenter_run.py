@@ -585,7 +585,7 @@ def counted(patch, *, leaps):
     steps, step = [], Calendar.step
     patch.setattr(Calendar, "step", lambda self: steps.append(1) or step(self))
     if not leaps:
-        patch.setattr(Calendar, "_leaps", lambda self, at_ns, until_ns: False)
+        patch.setattr(Calendar, "_leaps", lambda *_: False)
     return steps
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from enum import IntEnum
+from itertools import repeat
 from typing import Any, Final, Protocol, runtime_checkable
 
 from k8slab.domain.columns import NEVER
@@ -172,9 +173,12 @@ class Calendar:
 
     def next_ns(self) -> int:
         """When a controller is due next, NEVER if none is."""
+        return max(min(self._due_ns(), default=NEVER), self._clock.now())
+
+    def _due_ns(self) -> list[int]:
+        """Of each controller."""
         now_ns = self._clock.now()
-        due = [at_ns for one in self._controllers if (at_ns := one.next_ns(now_ns)) is not None]
-        return max(min(due), now_ns) if due else NEVER
+        return [NEVER if (at_ns := one.next_ns(now_ns)) is None else at_ns for one in self._controllers]
 
     def step(self) -> bool:
         """Run all that are due now, again until none is; False if nobody was."""
@@ -198,45 +202,52 @@ class Calendar:
         now_ns = self._clock.now()
         if until_ns < now_ns:
             raise InputError(f"can't run until {until_ns:,} ns: it is {now_ns:,} ns, and time doesn't go back")
-        while (at_ns := self.next_ns()) <= until_ns:
-            if not self._leaps(at_ns, until_ns):
+        while True:
+            due_ns = self._due_ns()
+            at_ns = max(min(due_ns, default=NEVER), self._clock.now())
+            if at_ns > until_ns:
+                break
+            if not self._leaps(at_ns, until_ns, due_ns):
                 self._clock.sleep_until(at_ns)
                 self.step()
             if each is not None:
                 each(self._clock.now())
         self._clock.sleep_until(until_ns)
 
-    def _leaps(self, at_ns: int, until_ns: int) -> bool:
-        """Whether the leaper lived through what comes before anybody else is due."""
-        leaper = self.leaper
+    def _leaps(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
+        """Whether the leaper lived through what comes before anybody else is due. due_ns : of each controller"""
+        leaper, patient = self.leaper, self._patient
         if leaper is None:
             return False
-        now_ns, before_ns = self._clock.now(), until_ns + 1
-        rounds: Rounds | None = None
-        some_may_wait = nodes_may_join = True
-        for one in self._controllers:
-            if one in leaper.covers:
-                continue
-            if getattr(one, "heeds_pods", True):
-                return False
-            nodes_may_join = nodes_may_join and not getattr(one, "heeds_nodes", True)
-            if one is self._patient and (rounds := self._patient.rounds(now_ns)) is not None:
-                if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
-                    return False  # it acts whenever it is due, and is the first that is
-                # Rounds say themselves what comes of pods that wait.
-                before_ns = min(before_ns, rounds.before_ns)
-                continue
-            some_may_wait = some_may_wait and not getattr(one, "heeds_waiting", False)
-            if one not in self._far_sighted and (due_ns := one.next_ns(now_ns)) is not None:
-                before_ns = min(before_ns, due_ns)
-        if before_ns <= at_ns:
+        others, covered, before_ns, own_ns = [], leaper.covers, until_ns + 1, NEVER
+        for one, its_ns in zip(self._controllers, due_ns, strict=True):
+            if one not in covered:
+                others.append(one)
+                if one is patient:
+                    own_ns = its_ns
+                elif its_ns < before_ns and one not in self._far_sighted:
+                    before_ns = its_ns
+        if before_ns <= at_ns or _any_heeds("heeds_pods", others, default=True):
+            return False
+        nodes_may_join = not _any_heeds("heeds_nodes", others, default=True)
+        # One whose turn comes after somebody else's needn't be asked, unless pods that wait would wake it.
+        in_time = own_ns < before_ns or getattr(patient, "heeds_waiting", False)
+        rounds = patient.rounds(self._clock.now()) if patient is not None and in_time else None
+        if patient is not None and rounds is not None:
+            if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
+                return False  # it acts whenever it is due, and is the first that is
+            # Rounds say themselves what comes of pods that wait.
+            own_ns = rounds.before_ns
+            others.remove(patient)
+        if own_ns <= at_ns:
             return False
         with self._lock:
             leapt = leaper.leap(
-                before_ns, self._far_sighted, some_may_wait=some_may_wait, nodes_may_join=nodes_may_join, rounds=rounds
-            )
-        if self._patient is not None and rounds is not None and leapt:
-            self._patient.skip_rounds(self._clock.now())
+                min(before_ns, own_ns), self._far_sighted, nodes_may_join=nodes_may_join, rounds=rounds,
+                some_may_wait=not _any_heeds("heeds_waiting", others, default=False),
+            )  # fmt: skip
+        if patient is not None and rounds is not None and leapt:
+            patient.skip_rounds(self._clock.now())
         return leapt
 
     def _round(self, now_ns: int) -> list[ControllerPort]:
@@ -248,3 +259,7 @@ class Calendar:
                 one.run_once(now_ns)
                 ran.append(one)
         return ran
+
+
+def _any_heeds(what: str, controllers: Iterable[ControllerPort], *, default: bool) -> bool:
+    return any(map(getattr, controllers, repeat(what), repeat(default)))

@@ -143,9 +143,11 @@ class ClusterAutoscaler:
         self._catch_up()
         self._looks_later = self._down.may_look_later
         if self._looks_later:
-            due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
-            before_ns = min(*ends, max(next_ns, due_ns, self._no_down_before_ns))
-            return NO_ROUNDS._replace(next_ns=next_ns, every_ns=every_ns, before_ns=before_ns)
+            before_ns, kept_ns = min(ends), max(next_ns, self._no_down_before_ns)
+            if kept_ns < before_ns:
+                due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
+                before_ns = min(before_ns, max(kept_ns, due_ns))
+            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared)
         idle = self._down.idle_at_most(self._up.sizes()) if self._is_as_seen else None
         if idle is None:
             return None
