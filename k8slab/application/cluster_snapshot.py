@@ -237,7 +237,7 @@ class ClusterSnapshot:
         """Make room for the nodes, pods and classes that came."""
         nodes, pods, holders, snapshot = self._state.node_count, self._state.pod_count, self._holders, self._snapshot
         if nodes > len(holders.first) or pods > len(holders.node):
-            self._holders = holders._make(map(_longer, holders, (nodes, nodes, pods, pods, pods)))
+            self._holders = kernels.cluster_snapshot.Holders(*map(_longer, holders, (nodes, nodes, pods, pods, pods)))
         if nodes > len(self._is_open):
             self._free, self._allocatable, self._is_open, self._condition = (
                 _longer(column, nodes, 0) for column in (self._free, self._allocatable, self._is_open, self._condition)

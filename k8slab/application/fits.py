@@ -53,6 +53,7 @@ class Fits:
         self.relaxing = relaxing
         self._columns = columns_of(templates, state.schema)
         self._class_of = np.zeros(0, dtype=np.int32)
+        self._pods = 0
         self._numbers: dict[tuple[int, ...], int] = {}
         self._sample: list[int] = []
         nodes = state.node_columns()
@@ -94,7 +95,7 @@ class Fits:
 
     def pod_updated(self, pod_rows: Ints) -> None:
         """These pods may be of another class."""
-        self._number(pod_rows[pod_rows < len(self._class_of)])
+        self._number(pod_rows[pod_rows < self._pods])
 
     def on_node(self) -> Mask:
         """bool[C, N]: which nodes each class may use, as far as they are described; their room and state apart."""
@@ -117,9 +118,10 @@ class Fits:
     def sync(self) -> None:
         """Number new pods and describe new nodes."""
         count = self._state.pod_count
-        if count > len(self._class_of):
-            rows = np.arange(len(self._class_of), count)
-            self._class_of = np.concatenate([self._class_of, np.zeros(len(rows), dtype=np.int32)])
+        if count > self._pods:
+            if count > len(self._class_of):
+                self._class_of = np.pad(self._class_of, (0, count))
+            rows, self._pods = np.arange(self._pods, count), count
             self._number(rows)
         nodes = self._state.node_count
         if nodes > self._nodes:

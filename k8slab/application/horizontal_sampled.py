@@ -79,9 +79,9 @@ class SampledSyncs:
             settled_ns[:] = NEVER
         rows = self._state.touched(self._seen)
         self._seen = self._state.version
-        owners = self._state.pod_owner[rows[rows >= 0]]
-        mine = target[owners[(owners >= 0) & (owners < len(target))]]
-        settled_ns[mine[mine >= 0]] = NEVER
+        for owner in set(self._state.pod_owner[rows[rows >= 0]].tolist()):
+            if 0 <= owner < len(target) and target[owner] >= 0:
+                settled_ns[target[owner]] = NEVER
         self._rows, self._of = self._scale.members()
         if len(self._rows) > len(self._room[0]):
             self._room = self._room_for(2 * len(self._rows))

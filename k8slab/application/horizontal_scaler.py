@@ -181,7 +181,7 @@ class HorizontalScaler:
         self._kept = None
         self._look_at_targets()
         moved, changed = self._decide(now_ns)
-        if moved.any():
+        if np.count_nonzero(moved):
             self._write(np.flatnonzero(moved).tolist(), now_ns)
         self._tell(changed, now_ns)
         self._end_sync(now_ns)
@@ -199,12 +199,13 @@ class HorizontalScaler:
             now_ns, self._ticks.next_ns, self._last_ns, self._quiet, self._asked_ns, self._engine.kept()
         )
         self._look_at_targets()
+        first_ns = at_ns
         while at_ns is not None and at_ns < before_ns:
-            remembered = self._engine.kept()
+            remembered = self._kept.memory if at_ns == first_ns else self._engine.kept()
             if self._quiet is not None:
                 self._pass_over(at_ns)
-            moved, changed = self._decide(at_ns)
-            if (moved | changed).any():
+            _, changed = self._decide(at_ns)
+            if np.count_nonzero(changed):
                 self._engine.restore(remembered)
                 return at_ns
             self._end_sync(at_ns)
@@ -269,10 +270,10 @@ class HorizontalScaler:
 
     def _look_at_targets(self) -> None:
         """What doesn't change by time alone."""
-        _, owners = self._scale.members()
-        self._rules.spec[:] = self._scale.all_replicas()[self._owner_rows]
-        if len(owners) and int(owners.max()) >= len(self._target):
-            self._target = self._targets(int(owners.max()) + 1)
+        replicas = self._scale.all_replicas()
+        self._rules.spec[:] = replicas[self._owner_rows]
+        if len(replicas) > len(self._target):
+            self._target = self._targets(len(replicas))
         if self._sampled is not None:
             self._sampled.look(self._target)
 

@@ -9,8 +9,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.cluster_autoscaler.utilization import Skipped
-from k8slab.domain.columns import Ints, PodColumns
+from k8slab.domain.columns import Codes, Ints, PodColumns
 from k8slab.domain.moving import LOCAL_STORAGE, SAFE_TO_EVICT
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort
 
 Kinds = npt.NDArray[np.int8]
@@ -112,9 +113,9 @@ class RunningPods:
         pods = self._state.pod_columns(rows)
         found = np.zeros(len(rows), dtype=np.bool_)
         if skipped.daemon_sets:
-            found |= self._daemons(rows) | _controlled(pods, "DaemonSet")
+            found |= self._daemons(rows) | _controlled(pods.specs, "DaemonSet")
         if skipped.mirrors:
-            found |= _controlled(pods, "Node")
+            found |= _controlled(pods.specs, "Node")
         # These don't count at all.
         return found & ~self.expendable(rows)
 
@@ -126,19 +127,19 @@ class RunningPods:
         if system.any() and self._protected is not None:
             system &= ~self._protected(rows)
         if self._bare_block:
-            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods)] = BARE
+            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods.specs)] = BARE
         kind[system] = SYSTEM_POD
         kind[_labelled(pods, LOCAL_STORAGE, "true")] = LOCAL
         kind[safe] = MOVES
         kind[unsafe] = UNSAFE
-        kind[self._daemons(rows) | of_nodes(pods) | self.expendable(rows)] = STAYS
+        kind[self._daemons(rows) | of_nodes(pods.specs) | self.expendable(rows)] = STAYS
         return kind
 
 
-def of_nodes(pods: PodColumns) -> npt.NDArray[np.bool_]:
+def of_nodes(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:
     """bool[n]: pods whose specs say that they go with their node: those of daemon sets, and static ones."""
     # Static pods are owned by their node.
-    return _controlled(pods, "DaemonSet") | _controlled(pods, "Node")
+    return _controlled(specs, "DaemonSet", "Node")
 
 
 def _labelled(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
@@ -146,8 +147,8 @@ def _labelled(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
     return column.equals(value) if column is not None else np.zeros(len(pods), dtype=np.bool_)
 
 
-def _controlled(pods: PodColumns, kind: str = "") -> npt.NDArray[np.bool_]:
-    """bool[n]: pods whose spec names a controller, of this kind if one is given."""
-    owners = [spec.owner for spec in pods.specs.values]
-    found = [owner is not None and kind in ("", owner.kind) for owner in owners]
-    return np.array([*found, False], dtype=np.bool_)[pods.specs.codes]
+def _controlled(specs: Codes[PodSpec], *kinds: str) -> npt.NDArray[np.bool_]:
+    """bool[n]: pods whose spec names a controller, of one of these kinds if any are given."""
+    owners = [spec.owner for spec in specs.values]
+    found = [owner is not None and (not kinds or owner.kind in kinds) for owner in owners]
+    return np.array([*found, False], dtype=np.bool_)[specs.codes]

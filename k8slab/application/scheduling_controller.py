@@ -127,8 +127,7 @@ class SchedulingController:
         self._backoff = backoff if backoff is not None else Backoff()
         self._force = force
         self._by_room = by_room
-        self._spans = _NO_ROWS
-        self._first_spans: Ints = np.array([self._backoff.duration_ns(n) for n in range(_REFUSALS)], dtype=np.int64)
+        self._spans: Ints = np.array([self._backoff.duration_ns(n) for n in range(_REFUSALS)], dtype=np.int64)
         self._waiting = Waiting()
         self._fresh = state.pending_rows()
         self._sequence = len(self._fresh)
@@ -164,7 +163,7 @@ class SchedulingController:
     def rules(self, down: Mask) -> Rules:
         """How pods that are refused wait. down : bool[d], nodes on which nothing ends"""
         return Rules(
-            self._first_spans, WINDOW_NS, self._backoff.max_ns != 0, LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS, down
+            self._spans, WINDOW_NS, self._backoff.max_ns != 0, LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS, down
         )
 
     def helped_by_others_going(self, pod_rows: Ints) -> Mask:
@@ -232,7 +231,7 @@ class SchedulingController:
     def _forget_those_who_need_no_node(self) -> None:
         if len(self._waiting):
             needs = self._needs_a_node(self._waiting.rows)
-            if not needs.all():
+            if np.count_nonzero(needs) < len(needs):
                 self._waiting.keep(needs)
 
     def _in_turn(self, fresh: Ints) -> Ints:
@@ -250,7 +249,7 @@ class SchedulingController:
         late = self._too_late(now_ns)
         released = any(change.verb == "NOMINATED" and bool((change.node_rows < 0).any()) for change in changes)
         back = late | (len(changed) > 0) | released | (_gathers(changes) & waiting.social)
-        if not back.any():
+        if not np.count_nonzero(back):
             if len(fresh):
                 self._try(self._in_turn(fresh), np.zeros(len(fresh), dtype=np.int64), now_ns)
             return
@@ -271,8 +270,7 @@ class SchedulingController:
         found = [change.node_rows for change in changes if change.verb in _FREES or change.verb in _NODES]
         updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
         found += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
-        nodes = np.unique(np.concatenate(found)) if found else _NO_ROWS
-        return nodes[nodes >= 0]
+        return np.array([*{node for nodes in found for node in nodes.tolist()} - {-1}], dtype=np.int64)
 
     def _lets_others_in(self, changes: Iterable[Change]) -> bool:
         """Whether a pod went that kept others away, from more nodes than its own."""
@@ -299,11 +297,7 @@ class SchedulingController:
     def _backs_off(self, back: Mask, now_ns: int) -> Ints:
         """int64[n]: the second in which each pod's back-off ends, -1 where it ended before this second."""
         refusals = self._waiting.refusals[back]
-        most = int(refusals.max())
-        if most >= len(self._spans):
-            # Where a cluster is full for days a pod is refused hundreds of times.
-            self._spans = np.array([self._backoff.duration_ns(n) for n in range(2 * most + 1)], dtype=np.int64)
-        window = (self._waiting.since_ns[back] + self._spans[refusals]) // WINDOW_NS
+        window = (self._waiting.since_ns[back] + self._spans.take(refusals, mode="clip")) // WINDOW_NS
         over = (window < now_ns // WINDOW_NS) | (self._backoff.max_ns == 0)
         return np.where(over, -1, window)
 
@@ -333,10 +327,10 @@ class SchedulingController:
             nodes = self._placer.place(rows)
         else:
             nodes = np.full(len(rows), -1, dtype=np.int64)
-            if ask.any():
+            if np.count_nonzero(ask):
                 nodes[ask] = self._placer.place(rows[ask])
         placed = nodes >= 0
-        if placed.all():
+        if np.count_nonzero(placed) == len(rows):
             self._state.bind(rows, nodes, force=self._force)
             return len(rows)
         first = 0
@@ -350,17 +344,19 @@ class SchedulingController:
 
     def _turns(self, rows: Ints, placed: Mask) -> list[int]:
         """Where to stop and help those before: ahead of who got a node behind one that may be helped; at the end."""
-        refused, got_one = np.flatnonzero(~placed), np.append(np.flatnonzero(placed), len(rows))
-        refused = refused[self.helped_by_others_going(rows[refused])]
+        helped = self.helped_by_others_going(rows) & ~placed
+        if not np.count_nonzero(helped):
+            return [len(rows)]
+        refused, got_one = np.flatnonzero(helped), np.append(np.flatnonzero(placed), len(rows))
         turns: list[int] = np.unique(np.append(got_one[np.searchsorted(got_one, refused)], len(rows))).tolist()
         return turns
 
     def _settle(self, rows: Ints, nodes: Ints, refusals: Ints, now_ns: int) -> bool:
         """Bind those that have a node and let the others wait; whether something was done for these."""
         placed = nodes >= 0
-        if placed.any():
+        if np.count_nonzero(placed):
             self._state.bind(rows[placed], nodes[placed], force=self._force)
-        if placed.all():
+        if np.count_nonzero(placed) == len(rows):
             return False
         self._wait(rows[~placed], refusals[~placed] + 1, now_ns)
         if self.preempt is None:

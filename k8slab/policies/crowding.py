@@ -68,10 +68,10 @@ class Crowding:
             if len(said):
                 self._move(said, np.full(len(said), -1))
                 self._number(said)
-            pods = np.unique(record.pod[record.pod >= 0])
+            pods = record.pod[record.pod >= 0]
         self._read = version
         counts = np.asarray(self._belongs.any(axis=1))
-        pods = pods[counts[self._kind_of[pods]]]
+        pods = np.unique(pods[counts[self._kind_of[pods]]])
         self._move(pods, np.where(state.pod_leaving[pods] == 0, state.pod_node[pods], -1))
 
     def _move(self, pods: Ints, nodes: Ints) -> None:

@@ -178,7 +178,7 @@ class Player:
         """As `place`, by the table; None where a score has rules for some node that it doesn't know."""
         table, promises = self._filled, self._promises(rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
-        if table.soft is not None and table.soft.classes[classes].any():
+        if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
             from k8slab.kernels.spreading import place_spread
 
             self._crowding.catch_up()
@@ -238,11 +238,12 @@ class Player:
         before_ns, at_ns, pods, ends, line, sequence, rules, _, rounds = course
         table, come = self._filled, len(pods.row)
         columns = table.column[kinds]
-        pods = Pods(pods.row, columns[:come], *pods[2:])
+        row, _, lifetime_ns, priority, may_wait, may_go, *of_queue = pods
         if table.lone is not None:
             # That the table knows no node for an odd pod means nothing: its instant isn't to be lived through.
             lone = table.lone[kinds[:come]]
-            pods = pods._replace(may_wait=pods.may_wait & lone, may_go=pods.may_go & lone)
+            may_wait, may_go = may_wait & lone, may_go & lone
+        pods = Pods(row, columns[:come], lifetime_ns, priority, may_wait, may_go, *of_queue)
         ends = Ends(ends.at_ns, ends.row, columns[come:], table.place[ends.node])
         return Course(before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds)
 
@@ -467,7 +468,7 @@ class Player:
         column, first = grouped(np.column_stack([*amounts, where, odd]).astype(np.int64))
         shut, where = odd[first], where[first]
         raised = -int(liked.min(initial=0))
-        room, asks = len(here) + max(_RESERVE, len(here) // 4), problem.pod_class[first]
+        room, asks = len(here) + max(_RESERVE, len(here) // 2), problem.pod_class[first]
         store = _room_for(problem, asks, room, self._draws[0], likes=bool(liked.any()))
         store.bonus[:] = raised
         board = _first_of(store, len(here))

@@ -34,7 +34,7 @@ class SoftSpread(NamedTuple):
     @property
     def classes(self) -> npt.NDArray[np.bool_]:
         """bool[C]: which have constraints."""
-        return np.diff(self.spreads.first) > 0
+        return self.spreads.first[1:] > self.spreads.first[:-1]
 
     def on(self, nodes: NodeColumns, rows: Ints, here: Ints) -> Spreads | None:
         """With these nodes; None where the score has rules for some that aren't here."""
@@ -43,7 +43,7 @@ class SoftSpread(NamedTuple):
         for number, column in enumerate(columns):
             if column is not None:
                 domain[number] = column.codes[rows] + 1
-                if "" in column.values:
+                if column.has_blank:
                     return None
         return None if (domain[self.strict] == 0).any() else self.spreads._replace(domain=domain, here=here)
 

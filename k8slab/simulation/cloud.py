@@ -170,7 +170,7 @@ class Cloud:
         """Take a node away, with the pods of daemon sets that are on it, and whoever else is left there."""
         rows = self._state.pods_on(node_row)
         if len(rows):
-            bare = (self._state.pod_owner[rows] < 0) & ~of_nodes(self._state.pod_columns(rows))
+            bare = (self._state.pod_owner[rows] < 0) & ~of_nodes(self._state.pod_specs(rows))
             # As whenever they lose their node they wait for another.
             self._state.unbind(rows[bare])
             self._state.remove_pods(rows[~bare])

@@ -48,11 +48,10 @@ def daemon_pods(world: World, rows: Ints) -> np.ndarray:
 
 def pods_of_kind(world: World, kind: str, rows: Ints) -> np.ndarray:
     """bool[n]: the pods of this run's workloads of a kind."""
-    workloads = world.workloads
-    kinds = np.array([workloads.spec(owner).kind == kind for owner in range(len(workloads.names))] + [False])
-    return np.asarray(kinds[world.state.pod_owner[rows]])
+    owners = world.state.pod_owner[rows].tolist()
+    return np.array([owner >= 0 and world.workloads.spec(owner).kind == kind for owner in owners], dtype=np.bool_)
 
 
 def staying_pods(world: World, rows: Ints) -> np.ndarray:
     """bool[n]: pods that go with their node: of daemon sets, be they this run's or the cluster's own, and static."""
-    return np.asarray(daemon_pods(world, rows) | of_nodes(world.state.pod_columns(rows)))
+    return np.asarray(daemon_pods(world, rows) | of_nodes(world.state.pod_specs(rows)))

@@ -75,8 +75,8 @@ class DisruptedPods(RunningPods):
         self._returns = np.concatenate([self._returns, returns])
         kind: Kinds = np.zeros(len(rows), dtype=np.int8)
         if self._bare_block:
-            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods)] = BARE
-        unsafe, stays = _labelled(pods, DO_NOT_DISRUPT, "true"), self._daemons(rows) | of_nodes(pods)
+            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods.specs)] = BARE
+        unsafe, stays = _labelled(pods, DO_NOT_DISRUPT, "true"), self._daemons(rows) | of_nodes(pods.specs)
         self._guards = np.concatenate([self._guards, unsafe & stays])
         kind[unsafe] = UNSAFE
         kind[stays] = STAYS
