@@ -1,0 +1,104 @@
+"""All loops at once, in mixtures that nobody chose: every shortcut of a run against the same run without any."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from k8slab import Simulation, Workload
+from k8slab import simulation as sim
+from k8slab.application.disruption_budgets import DisruptionBudgets
+from k8slab.application.node_lifecycle import NodeLifecycleController
+from k8slab.domain.columns import Codes
+from k8slab.domain.probe_times import Probes
+from k8slab.domain.probes import Probe, ProbeKind
+from k8slab.domain.run_tables import TABLES
+from k8slab.policies.placer import Placer
+from k8slab.simulation.heartbeats import Heartbeats
+
+KINDS = [
+    sim.InstanceType(
+        name=f"x{cpu}", resources={"cpu": cpu, "memory": "16Gi"}, price_per_hour=cpu, boot=sim.Uniform(20, 90),
+        launch_failure=0.03,
+    )
+    for cpu in (4, 6)
+]  # fmt: skip
+FAULTS = [
+    sim.NodeFailures(mtbf="2h", repair="8m"), sim.ZoneFailures(mtbf="3h", repair="8m"), sim.SlowNodes(mtbf="3h"),
+    sim.FlappingHeartbeats(mtbf="4h"), sim.LostHeartbeats(probability=0.02), sim.PodCrashes(mtbf="1h"),
+    sim.PodHangs(mtbf="1h"), sim.OomKills(limit_factor=1.4),
+]  # fmt: skip
+
+
+def some(random: Random, things: list[Any], share: float = 0.5) -> list[Any]:
+    return [one for one in things if random.random() < share]
+
+
+def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
+    if random.random() < 0.4:
+        after = random.choice(["0s", "2m"])
+        pool = sim.NodePool(instance_types=KINDS, zones=["a", "b"], initial={"x4": 4}, consolidate_after=after)
+        return sim.Karpenter(node_pools=[pool])
+    groups = [
+        sim.NodeGroup(name=zone, instance_type=kind, zone=zone, initial=3, max_size=random.choice([6, 20]))
+        for zone, kind in zip("ab", KINDS, strict=True)
+    ]
+    return sim.ClusterAutoscaler(
+        groups=groups, evict_bare_pods=random.random() < 0.8, unneeded_time="2m", delay_after_add="2m",
+        max_drain_parallelism=3, ignore_daemonsets_utilization=random.random() < 0.2,
+    )  # fmt: skip
+
+
+def mixture(seed: int) -> Simulation:
+    random = Random(seed)
+    priority = random.choice([[0, 0, 0], [0, 0, 0], [0, 0, 5], [-20, 0, 0]])
+    shapes = Workload.from_frame({"pod": [*"abc"], "cpu": ["700m", 2, 3], "memory": ["2Gi"] * 3, "priority": priority})
+    shapes = replace(shapes, labels={"size": Codes.of(["small", "large", "large"])})
+    wave, small = sim.Diurnal("20s", swing=1, peak="15m", period="45m"), {"cpu": "500m", "memory": "1Gi"}
+    parts = [
+        sim.PodStream("batch", shapes, wave, sim.Exponential("6m"), usage=sim.Usage(memory=1.0, spread=0.3)),
+        sim.Deployment("web", small, replicas=4, startup="20s", load=sim.Load("2", swing=0.8, period="30m")),
+        sim.Deployment("api", small, replicas=4, usage=sim.Usage(cpu=random.choice([0.2, 2.0]))),
+        *some(random, [sim.DaemonSet("agent", small), sim.StatefulSet("db", small, replicas=2)], 0.3),
+    ]
+    budgets = [
+        sim.DisruptionBudget(name="web", workload="web", max_unavailable="25%"),
+        sim.DisruptionBudget(name="api", workload="api", min_available=3),
+        *some(random, [sim.DisruptionBudget(name="small", labels={"size": "small"}, min_available=4)]),
+    ]
+    health = sim.Health(budgets=some(random, budgets, 0.7), probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
+    nodes, sizes = of_nodes(random), sim.VerticalAutoscaler("api", random.choice(["in-place", "recreate"]))
+    scalers = [nodes, *some(random, [sim.HorizontalAutoscaler("web", 2, 12), sizes, sim.Descheduler()], 0.4)]
+    return Simulation(
+        sim.cluster_of(nodes.groups), parts, autoscalers=scalers, faults=some(random, FAULTS), health=health, seed=seed
+    )
+
+
+def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
+    """Instant by instant; budgets are counted, zones passed over and heartbeats looked at whenever they might be."""
+    patch.setattr("k8slab.simulation.engine.Player", Placer)
+    patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._count(*asked).status)
+    patch.setattr(NodeLifecycleController, "_is_as_passed", lambda _: False)
+    patch.setattr(Heartbeats, "go_unnoticed", lambda *_: False)
+
+
+def told(simulation: Simulation) -> dict[str, list[str]]:
+    """The journal row by row, and the rows of all tables."""
+    world = simulation.run("1h", progress=False)._world
+    world.state.check()
+    tables = {"journal": world.state.journal.columns(), **{name: world.sink.columns(name) for name in TABLES}}
+    return {
+        name: [*map(repr, zip(*(column.tolist() for column in columns.values()), strict=True))]
+        for name, columns in tables.items()
+    }
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 24))])
+def test_a_run_is_the_same_without_its_shortcuts(seed, monkeypatch):
+    quick = told(mixture(seed))
+    without_shortcuts(monkeypatch)
+    assert quick == told(mixture(seed))
+    assert quick["node_scaling"]
