@@ -8,6 +8,7 @@ import time
 import numpy as np
 import pytest
 
+from benchmarks.test_simulation import AT_A_TIME, living
 from k8slab import Cluster, Simulation, Workload, removable_nodes, schedule
 from k8slab.application.vertical_recommender import VerticalRecommender
 from k8slab.simulation import (
@@ -143,6 +144,25 @@ def test_days_of_nodes_that_come_and_go(days, joined, removed, record_property):
     assert nodes.max() <= 8_000
     # A node goes once its pods are gone: none runs where there is no node.
     assert run._world.state.node_alive[run._world.state.pod_node[run._world.state.pod_node >= 0]].all()
+
+
+def living_and_autoscaled() -> Simulation:
+    """The week of test_simulation, with its 200 autoscalers, budgets, probes and faults, on nodes that are bought: its
+    pods come in one wave, so that 1,000 nodes grow to 8,000 and most of them go again."""
+    week, catalogue, every = living(7), InstanceCatalogue.example(), 7 * 86_400 / 500_000
+    groups = [
+        NodeGroup(name=f"{kind}-{zone}", instance_type=catalogue[kind], zone=zone, min_size=least, max_size=8_000)
+        for kind, zone, least in [("general-32", "a", 500), ("general-32", "b", 500), ("memory-32", "c", 0)]
+    ]
+    wave = Diurnal(every, swing=0.62, peak="3d", period="7d")
+    autoscaler = ClusterAutoscaler(
+        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50
+    )
+    return week.replaced(
+        cluster=cluster_of(groups),
+        workload=[PodStream("batch", SHAPES, wave, Exponential(AT_A_TIME * every)), *week.parts[1:]],
+        autoscalers=[*week.autoscalers, autoscaler],
+    )
 
 
 @pytest.mark.parametrize("share", [0.03, 0.045])

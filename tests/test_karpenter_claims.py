@@ -9,9 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from k8slab.kernels import claims
+from k8slab.kernels.claims import lower_starts
 from k8slab.kernels.claims_columns import Nodes, Options, Pods
 from tests.naive_karpenter import MOVING, Problem, can_hold, scheduled
 from tests.strategies import examples
+from tests.test_refit import fits as has_room_for
+from tests.test_refit import shelves
 
 FAILED = {"STUCK": claims.STUCK, "MANY": claims.MANY, "UPCOMING": claims.UPCOMING}
 
@@ -165,3 +168,14 @@ def test_an_example_by_hand():
     assert [(claim.options, claim.pods) for claim in opened] == [([1], [0, 1, 2])]
     problem.remaining = [[7]]
     assert scheduled(problem, range(3), most=5)[1][0].options == [0]
+
+
+@given(shelves(), st.randoms(use_true_random=False))
+def test_classes_begin_at_the_first_of_the_nodes_that_have_room_again(case, random):
+    request, free, *_ = case
+    place = random.sample(range(len(free)), len(free))
+    rows, before = place[: random.randint(0, len(free))], [random.randint(0, len(free)) for _ in request]
+    start, *nodes = (np.array(column, dtype=np.int64) for column in (before, rows, place))
+    lower_starts(*nodes, *(np.array(table, dtype=np.int64).reshape(-1, 3) for table in (request, free)), start)
+    with_room = [[place[row] for row in rows if has_room_for(want, free[row])] for want in request]
+    assert start.tolist() == [min([old, *new]) for old, new in zip(before, with_room, strict=True)]

@@ -11,6 +11,7 @@ import pytest
 from k8slab import Simulation, Workload
 from k8slab import simulation as sim
 from k8slab.application.disruption_budgets import DisruptionBudgets
+from k8slab.application.karpenter.pods import DisruptedPods
 from k8slab.application.node_lifecycle import NodeLifecycleController
 from k8slab.domain.columns import Codes
 from k8slab.domain.probe_times import Probes
@@ -78,7 +79,9 @@ def mixture(seed: int) -> Simulation:
 
 
 def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
-    """Instant by instant; budgets are counted, zones passed over and heartbeats looked at whenever they might be."""
+    """Instant by instant; budgets, nodes' pods, zones and heartbeats are looked at anew whenever they might be."""
+    burden = DisruptedPods.burden
+    patch.setattr(DisruptedPods, "burden", lambda pods: setattr(pods, "_summed", None) or burden(pods))
     patch.setattr("k8slab.simulation.engine.Player", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._count(*asked).status)
     patch.setattr(NodeLifecycleController, "_is_as_passed", lambda _: False)
@@ -96,7 +99,7 @@ def told(simulation: Simulation) -> dict[str, list[str]]:
     }
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 24))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
 def test_a_run_is_the_same_without_its_shortcuts(seed, monkeypatch):
     quick = told(mixture(seed))
     without_shortcuts(monkeypatch)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import cache, cached_property
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -13,25 +13,23 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.pods_by_node import PodsByNode
 from k8slab.application.running_pods import Kinds, RunningPods
-from k8slab.domain.columns import Codes32, Ints, NodeColumns
+from k8slab.domain.columns import Codes32, Ints, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 from k8slab.policies.trying import without_pods
 
 if TYPE_CHECKING:
-    from k8slab.kernels.cluster_snapshot import Holders, Snapshot
+    from k8slab.kernels.cluster_snapshot import Snapshot
     from k8slab.kernels.scale_down import Nodes
 
 Mask = npt.NDArray[np.bool_]
-_BOUND, _NODE_ADDED, _NODE_UPDATED, _POD_UPDATED = (
-    VERBS.index(verb) for verb in ("BOUND", "NODE_ADDED", "NODE_UPDATED", "POD_UPDATED")
-)
+_NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
 # After any other verb a node has what it had, less what pods took and with what they gave back.
 _READ_AGAIN: Final = frozenset(
     map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
 )
-_FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
 
 
 class NodeCounts(NamedTuple):
@@ -68,35 +66,27 @@ class ClusterSnapshot:
         self._seen = state.version
         self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
         self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
-        none = np.zeros(0, dtype=np.int64)
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self._allocatable = self._free
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
-        bound = np.flatnonzero(state.pod_node >= 0)
-        verbs = np.full(len(bound), _BOUND, dtype=np.int8)
-        self._begun: Record | None = Record(verbs, bound, state.pod_node[bound].astype(np.int64), none)
+        self._pods = PodsByNode(state)
+        self._has_begun = False
 
     def catch_up(self) -> Ints | None:
         """Take note of what was done since the last time; gives int64[], the nodes to which it was, some twice; None
         if nothing was."""
         state, fits = self._state, self._fits
-        if self._seen == state.version and self._begun is None:
+        if self._seen == state.version and self._has_begun:
             return None
         record = self._read()
-        nodes, verbs = record.node[record.node >= 0], set(record.verb.tobytes())
-        if _POD_UPDATED in verbs:
-            updated = record.pod[record.verb == _POD_UPDATED]
-            fits.pod_updated(updated)
-            on = state.pod_node[updated].astype(np.int64)
-            nodes = np.concatenate([nodes, on[on >= 0]])
-        if _NODE_UPDATED in verbs:
-            fits.node_updated(record.node[record.verb == _NODE_UPDATED])
+        verbs = set(record.verb.tobytes())
+        nodes = record.places(state.pod_node) if _POD_UPDATED in verbs else record.node
+        nodes = nodes[nodes >= 0]
+        fits.heed(record)
         self._grow()
-        if self._begun is not None:
-            # Not when it is made, as nothing is compiled then.
-            self._move(self._begun)
-            self._begun, nodes, verbs = None, np.arange(state.node_count), {_NODE_ADDED}
-        self._move(record)
+        if not self._has_begun:
+            self._has_begun, nodes, verbs = True, np.arange(state.node_count), {_NODE_ADDED}
+        self._pods.move(record, self._free)
         if verbs & _READ_AGAIN or self._running.some_are_expendable:
             self._read_nodes(nodes, self._requested(nodes))
         kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
@@ -115,7 +105,7 @@ class ClusterSnapshot:
                 yield None
                 continue
             part = record.part(first, stop)
-            self._move(part)
+            self._pods.move(part, self._free)
             nodes = part.node[part.node >= 0]
             kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
             yield nodes
@@ -124,11 +114,6 @@ class ClusterSnapshot:
         """What was done since the last time."""
         record, self._seen = self._state.record(self._seen), self._state.version
         return record
-
-    def _move(self, done: Record) -> None:
-        kernels.cluster_snapshot.move(
-            done.verb, done.pod, done.node, _BOUND, _FREES, self._state.pod_request, self._holders, self._free
-        )
 
     def _read_nodes(self, nodes: Ints, requested: Ints | int) -> None:
         """What these nodes have, of which int64[K, R] is requested, and their condition."""
@@ -153,8 +138,7 @@ class ClusterSnapshot:
         """int64[K, R]: what is requested of these nodes, but for what expendable pods do."""
         requested = self._state.requested.T[nodes]
         if self._running.some_are_expendable:
-            rows, begins = self.pods_on(nodes)
-            turn = np.repeat(np.arange(len(nodes)), np.diff(begins))
+            rows, turn = self.pods_on(nodes)
             out = self._running.expendable(rows)
             np.subtract.at(requested, turn[out], self._state.pod_request[rows[out]])
         return requested
@@ -167,22 +151,22 @@ class ClusterSnapshot:
         return without_pods(columns, lambda pods: self._running.expendable(pods.rows))
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """int64[n]: the pods on these nodes, one node after another; int64[K + 1]: where those of each begin."""
-        begins = np.empty(len(nodes) + 1, dtype=np.int64)
-        return kernels.cluster_snapshot.pods_on(nodes, self._holders, begins), begins
+        """See PodsByNode.on."""
+        return self._pods.on(nodes)
 
     def held(self, nodes: Ints) -> Ints:
         """int64[2, K]: how many pods of each of these nodes would have to go, and how many are leaving already."""
         counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._running.judged()
-        kernels.cluster_snapshot.count_held(nodes, self._holders, kind, self._state.pod_leaving, counts)
+        kernels.cluster_snapshot.count_held(nodes, self._pods.holders, kind, self._state.pod_leaving, counts)
         return counts
 
     def line_up(self, nodes: Ints, kept: Kept) -> tuple[Ints, Ints, Ints]:
-        """int64[K]: these nodes, empty ones first; and as `pods_on`, who would have to go, also of those that come."""
+        """int64[K]: these nodes, empty ones first; int64[n]: who would have to go, also of those that come;
+        int64[K + 1]: where those of each begin."""
         ordered, begins = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.line_up(
-            nodes, self._holders, self._running.judged(), self._state.pod_leaving, *kept, self._snapshot.turn, ordered,
-            begins,
+            nodes, self._pods.holders, self._running.judged(), self._state.pod_leaving, *kept, self._snapshot.turn,
+            ordered, begins,
         )  # fmt: skip
         return ordered, rows, begins
 
@@ -223,10 +207,6 @@ class ClusterSnapshot:
         return goes
 
     @cached_property
-    def _holders(self) -> Holders:
-        return kernels.cluster_snapshot.Holders(*np.zeros((5, 0), dtype=np.int64))
-
-    @cached_property
     def _snapshot(self) -> Snapshot:
         none, nowhere = _NOBODY[0], np.zeros((0, 0), dtype=np.bool_)
         return kernels.cluster_snapshot.Snapshot(
@@ -234,22 +214,19 @@ class ClusterSnapshot:
         )
 
     def _grow(self) -> None:
-        """Make room for the nodes, pods and classes that came."""
-        nodes, pods, holders, snapshot = self._state.node_count, self._state.pod_count, self._holders, self._snapshot
-        if nodes > len(holders.first) or pods > len(holders.node):
-            self._holders = kernels.cluster_snapshot.Holders(*map(_longer, holders, (nodes, nodes, pods, pods, pods)))
+        """Make room for the nodes and classes that came."""
+        nodes, snapshot = self._state.node_count, self._snapshot
         if nodes > len(self._is_open):
-            self._free, self._allocatable, self._is_open, self._condition = (
-                _longer(column, nodes, 0) for column in (self._free, self._allocatable, self._is_open, self._condition)
-            )
+            self._free, self._allocatable = with_room(self._free, nodes), with_room(self._allocatable, nodes)
+            self._is_open, self._condition = with_room(self._is_open, nodes), with_room(self._condition, nodes)
         allowed, request, first = self._fits.verdicts(), self._fits.request, snapshot.first
         if len(request) > len(first):
             first = np.pad(first, (0, len(request) - len(first)))
         # Verdicts are another array whenever classes came.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
             self._snapshot = kernels.cluster_snapshot.Snapshot(
-                self._free[:nodes], self._is_open[:nodes], allowed, request, first, _longer(snapshot.turn, nodes),
-                _longer(snapshot.charged, nodes, 0),
+                self._free[:nodes], self._is_open[:nodes], allowed, request, first, with_room(snapshot.turn, nodes, -1),
+                with_room(snapshot.charged, nodes),
             )  # fmt: skip
 
 
@@ -259,11 +236,3 @@ def _conditions() -> npt.NDArray[np.int8]:
     codes = kernels.cluster_snapshot
     ready = {NodeState.READY: codes.OPEN, NodeState.CORDONED: codes.CORDONED}
     return np.array([ready.get(state, codes.UNREADY) for state in NODE_STATES], dtype=np.int8)
-
-
-def _longer(column: npt.NDArray[Any], least: int, fill: int = -1) -> npt.NDArray[Any]:
-    """With room for so many rows, `fill` where there was none."""
-    if least <= len(column):
-        return column
-    more = max(least, 2 * len(column)) - len(column)
-    return np.concatenate([column, np.full((more, *column.shape[1:]), fill, dtype=column.dtype)])

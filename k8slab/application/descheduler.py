@@ -112,9 +112,9 @@ class Descheduler:
 
     def run_once(self, now_ns: int) -> None:
         self._ticks.take(now_ns)
-        changes = self._state.changes(self._seen)
-        self._running.heed(changes)
-        self._fits.heed(changes)
+        done = self._state.record(self._seen)
+        self._running.heed(done)
+        self._fits.heed(done)
         self._seen = self._state.version
         spent = _Spent()
         for strategy in self._strategies:

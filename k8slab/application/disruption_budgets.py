@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.columns import NEVER, Ints, with_room
 from k8slab.domain.disruption import (
     BudgetPod,
     BudgetSpec,
@@ -217,8 +217,7 @@ class DisruptionBudgets:
             return
         rows = np.arange(self._known, count)
         self._known = count
-        if count > len(self._is_protected):
-            self._is_protected = np.pad(self._is_protected, (0, count))
+        self._is_protected = with_room(self._is_protected, count)
         owners = {None, *self._state.pod_owner[rows].tolist()}
         for number in [number for number, owner in enumerate(self._owners) if owner in owners]:
             mine = rows[self._mask(self.budgets[number], self._owners[number], rows)]

@@ -9,12 +9,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes32, Ints, NodeColumns, PodColumns
+from k8slab.domain.columns import Codes32, Ints, NodeColumns, PodColumns, with_room
 from k8slab.domain.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_template import NodeTemplate, columns_of
 from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 from k8slab.domain.taints import avoided, disliked, unwelcome
 from k8slab.policies.compiled import allowed_nodes, grouped, is_static
 from k8slab.policies.descriptions import description, is_blind
@@ -23,6 +23,7 @@ from k8slab.policies.policy import Policy
 
 Mask = npt.NDArray[np.bool_]
 _READY = NODE_STATES.index(NodeState.READY)
+_NODE_UPDATED, _POD_UPDATED = map(VERBS.index, ("NODE_UPDATED", "POD_UPDATED"))
 
 
 class Fits:
@@ -52,7 +53,7 @@ class Fits:
         self._group_of = group_of
         self.relaxing = relaxing
         self._columns = columns_of(templates, state.schema)
-        self._class_of = np.zeros(0, dtype=np.int32)
+        self._class_of: Codes32 = np.zeros(0, dtype=np.int32)
         self._pods = 0
         self._numbers: dict[tuple[int, ...], int] = {}
         self._sample: list[int] = []
@@ -81,21 +82,13 @@ class Fits:
         """Whether one of these is `relational`."""
         return bool(np.count_nonzero(self.relational) and np.count_nonzero(self.relational[classes]))
 
-    def heed(self, changes: Sequence[Change]) -> None:
-        """Take note of what was done to the state."""
-        for change in changes:
-            if change.verb == "NODE_UPDATED":
-                self.node_updated(change.node_rows)
-            elif change.verb == "POD_UPDATED":
-                self.pod_updated(change.pod_rows)
-
-    def node_updated(self, node_rows: Ints) -> None:
-        """These nodes are described otherwise."""
-        self._stale.update(node_rows.tolist())
-
-    def pod_updated(self, pod_rows: Ints) -> None:
-        """These pods may be of another class."""
-        self._number(pod_rows[pod_rows < self._pods])
+    def heed(self, done: Record) -> None:
+        """Take note of what was done to the state: nodes may be described otherwise, pods be of another class."""
+        verbs = done.verb.tobytes()
+        if _NODE_UPDATED in verbs:
+            self._stale.update(done.node[done.verb == _NODE_UPDATED].tolist())
+        if _POD_UPDATED in verbs:
+            self._number(done.pod[(done.verb == _POD_UPDATED) & (done.pod < self._pods)])
 
     def on_node(self) -> Mask:
         """bool[C, N]: which nodes each class may use, as far as they are described; their room and state apart."""
@@ -119,8 +112,7 @@ class Fits:
         """Number new pods and describe new nodes."""
         count = self._state.pod_count
         if count > self._pods:
-            if count > len(self._class_of):
-                self._class_of = np.pad(self._class_of, (0, count))
+            self._class_of = with_room(self._class_of, count)
             rows, self._pods = np.arange(self._pods, count), count
             self._number(rows)
         nodes = self._state.node_count

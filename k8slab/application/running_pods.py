@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import numpy as np
@@ -12,7 +12,7 @@ from k8slab.domain.cluster_autoscaler.utilization import Skipped
 from k8slab.domain.columns import Codes, Ints, PodColumns
 from k8slab.domain.moving import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
 Kinds = npt.NDArray[np.int8]
 
@@ -56,10 +56,10 @@ class RunningPods:
         self._left = False
         self._kind: Kinds = np.zeros(0, dtype=np.int8)
 
-    def heed(self, changes: Sequence[Change]) -> None:
+    def heed(self, done: Record) -> None:
         """Take note of what was done to the state."""
-        self._bound += [change.pod_rows for change in changes if change.verb == "BOUND"]
-        self._left = self._left or any(change.verb == "UNBOUND" for change in changes)
+        self._bound.append(done.pod[done.verb == VERBS.index("BOUND")])
+        self._left = self._left or VERBS.index("UNBOUND") in done.verb
 
     def rows(self) -> Ints:
         """int64[]"""

@@ -30,7 +30,7 @@ from k8slab.domain.cluster_autoscaler.scale_down import (
     Unneeded,
 )
 from k8slab.domain.cluster_autoscaler.utilization import Skipped
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.columns import NEVER, Ints, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.moving import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
@@ -140,11 +140,8 @@ class ScaleDown:
 
     def heed(self, nodes: Ints) -> None:
         """Something was done to these nodes."""
-        missing = self._state.node_count - len(self._idle)
-        if missing > 0:
-            more = max(missing, len(self._idle))
-            self._idle = np.concatenate([self._idle, np.zeros(more, dtype=np.bool_)])
-            self._since = np.concatenate([self._since, np.full(more, NEVER)])
+        count = self._state.node_count
+        self._idle, self._since = with_room(self._idle, count), with_room(self._since, count, NEVER)
         left_out = self._left_out(nodes)
         kernels.scale_down.worth_trying(nodes, self._snapshot.nodes(), left_out, self._eligible, self._idle)
 
@@ -155,8 +152,7 @@ class ScaleDown:
         """
         if not self._skips:
             return self._nothing
-        rows, begins = self._snapshot.pods_on(nodes)
-        turn = np.repeat(np.arange(len(nodes)), np.diff(begins))
+        rows, turn = self._snapshot.pods_on(nodes)
         out = self._running.left_out(rows, self._rules.skipped)
         found = np.zeros((len(nodes), len(self._state.schema)), dtype=np.int64)
         np.add.at(found, turn[out], self._state.pod_request[rows[out]])

@@ -39,6 +39,18 @@ def to_read(array: npt.NDArray[S]) -> npt.NDArray[S]:
     return view
 
 
+def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S]:
+    """The column if it has so many rows; else one at least twice as long, with `fill` where there was nothing.
+
+    >>> with_room(np.array([7, 8]), 3, -1).tolist()
+    [7, 8, -1, -1]
+    """
+    if rows <= len(column):
+        return column
+    more = max(rows, 2 * len(column)) - len(column)
+    return np.concatenate([column, np.full((more, *column.shape[1:]), fill, dtype=column.dtype)])
+
+
 @dataclass(frozen=True, eq=False)
 class Codes(Generic[V]):
     """A column of few distinct values: `values[codes[row]]`, code -1 where a row has none.

@@ -274,6 +274,13 @@ class Record(NamedTuple):
         """These rows of it."""
         return Record(self.verb[first:stop], self.pod[first:stop], self.node[first:stop], self.at_ns[first:stop])
 
+    def places(self, pod_node: Codes32) -> Ints:
+        """int64[K]: each row's node; where its verb names none, the one that its pod is on now; else -1."""
+        nodes = self.node.copy()
+        (unnamed,) = (nodes < 0).nonzero()
+        nodes[unnamed] = pod_node[self.pod[unnamed]]
+        return nodes
+
 
 @runtime_checkable
 class ClusterStatePort(Protocol):

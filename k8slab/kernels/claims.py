@@ -48,6 +48,21 @@ def _put_back(queue, length, pods, nodes, target):
             charge(pods.pod_class[queue[i]], target[queue[i]], pods, nodes, -1)
 
 
+@borrowing_kernel
+def lower_starts(rows, place, request, free, start):
+    """These nodes may have room that they hadn't: classes that fit there begin there at the latest.
+
+    rows : int64[K]; place : int64[N], where each stands; request, free, start : as Pods and Nodes have them
+    """
+    for k in range(rows.shape[0]):
+        for c in range(request.shape[0]):
+            room = place[rows[k]] < start[c]
+            for r in range(request.shape[1]):
+                room = room and (request[c, r] <= 0 or request[c, r] <= free[rows[k], r])
+            if room:
+                start[c] = place[rows[k]]
+
+
 @kernel
 def first_rooms(pods, nodes):
     """Raise nodes.start to the first place with room for each of the pods' classes, or to `ready`."""

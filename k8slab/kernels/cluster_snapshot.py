@@ -62,7 +62,7 @@ class Snapshot(NamedTuple):
 @borrowing_kernel
 def charge(request, free, sign):
     """A pod takes its room, or with -1 gives it back. request, free : int64[R]"""
-    for r in range(request.shape[0]):
+    for r in range(free.shape[0]):
         free[r] -= sign * request[r]
 
 
@@ -94,7 +94,7 @@ def _come(pod, node, holders):
 @borrowing_kernel
 def move(verb, pods, nodes, bound, frees, request, holders, free):
     """Pods came and went, in this order. verb, pods, nodes : [K]; bound : a code; frees : bool[V], of other verbs;
-    request : int64[P, R]; free : int64[N, R], kept in step"""
+    request : int64[P, R]; free : int64[N, R], kept in step, or int64[N, 0]"""
     for k in range(verb.shape[0]):
         pod = pods[k]
         if (verb[k] == bound or frees[verb[k]]) and holders.node[pod] >= 0:

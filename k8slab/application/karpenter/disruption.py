@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.karpenter.candidates import CandidateFinder, Candidates
+from k8slab.application.karpenter.pods import DisruptedPods
 from k8slab.application.karpenter.pools import BALANCED, Offerings, Pool
 from k8slab.application.karpenter.reasons import Reasons
 from k8slab.application.karpenter.trial import (
@@ -80,6 +81,7 @@ class Disruption:
         self,
         trials: TrialScheduler,
         finder: CandidateFinder,
+        pods: DisruptedPods,
         provider: NodeProviderPort,
         pools: Sequence[Pool],
         offerings: Offerings,
@@ -90,6 +92,7 @@ class Disruption:
     ) -> None:
         self._trials = trials
         self._finder = finder
+        self._pods = pods
         self._provider = provider
         self._pools = pools
         self._offerings = offerings
@@ -104,13 +107,14 @@ class Disruption:
         """The candidates now, by price over disruption cost."""
         found = self._find(now_ns)
         self._reasons.begin()
-        for node, why in self._finder.blocked.items():
-            self._reasons.say(np.array([node]), why)
+        blocked = self._finder.blocked
+        if blocked:
+            self._reasons.say(np.array([*blocked]), np.array([*map(self._reasons.number, blocked.values())]))
         return found.take(candidate_order(found.price, found.cost))
 
-    def _find(self, now_ns: int) -> Candidates:
+    def _find(self, now_ns: int, among: Ints | None = None) -> Candidates:
         self._looked_ns, self._others = now_ns, None
-        return self._finder.find(now_ns)
+        return self._finder.find(now_ns, among)
 
     def propose(self, method: str, found: Candidates, usable: Mask, now_ns: int) -> Command | None:
         """What this method would do about these candidates."""
@@ -132,13 +136,11 @@ class Disruption:
 
     def still_holds(self, command: Command, usable: Mask, now_ns: int) -> Command | None:
         """The command, or what is left of it; None if what it was based on is no more."""
-        found = self._find(now_ns)
-        there = np.isin(found.rows, command.nodes.rows)
         if command.method == EMPTINESS:
-            return self._emptiness(found.take(np.flatnonzero(there)), self._finder.allowed(command.reason, now_ns))
-        order = [int(np.flatnonzero(found.rows == row)[0]) for row in command.nodes.rows.tolist() if row in found.rows]
-        nodes = found.take(np.array(order, dtype=np.int64))
-        if len(order) < len(command.nodes.rows) or nodes.empty.any():
+            nodes = self._find(now_ns, np.sort(command.nodes.rows))
+            return self._emptiness(nodes, self._finder.allowed(command.reason, now_ns))
+        nodes = self._find(now_ns, command.nodes.rows)
+        if len(nodes.rows) < len(command.nodes.rows) or nodes.empty.any():
             return None
         if not within_budgets(nodes.pool, self._finder.allowed(command.reason, now_ns)).all():
             return None
@@ -153,7 +155,9 @@ class Disruption:
     # -- emptiness --------------------------------------------------------------------------------
 
     def _emptiness(self, found: Candidates, allowed: dict[int, int]) -> Command | None:
-        places = np.flatnonzero(found.empty)
+        (places,) = found.empty.nonzero()
+        if not len(places):
+            return None
         free = within_budgets(found.pool[places], allowed)
         self._reasons.say(found.rows[places[~free]], _BUDGET)
         nodes = found.take(places[free])
@@ -164,23 +168,23 @@ class Disruption:
     # -- consolidation ----------------------------------------------------------------------------
 
     def _scene(self, found: Candidates, usable: Mask) -> tuple[Scene, Ints]:
-        """These nodes' pods and all that must be placed in any case; and the node of each, -1 for the latter."""
+        """All that must be placed in any case, then these nodes' pods; and the node of each, ascending from -1."""
         waiting, leaving = self._others = self._others or self._unplaced(self._looked_ns)
-        counts = (len(waiting), len(leaving), len(found.movers))
+        movers, home = self._pods.movers(found.rows)
+        counts = (len(waiting), len(leaving), len(movers))
         duty = np.repeat(np.array([PENDING, LEAVING, MOVING], dtype=np.int8), counts)
-        scene = self._trials.scene(np.concatenate([waiting, leaving, found.movers]), duty, usable)
-        return scene, np.concatenate([np.full(counts[0] + counts[1], -1), found.home])
+        scene = self._trials.scene(np.concatenate([waiting, leaving, movers]), duty, usable)
+        return scene, np.concatenate([np.full(counts[0] + counts[1], -1), home])
 
     def _multi(self, found: Candidates, usable: Mask) -> Command | None:
-        found = found.take(np.arange(min(len(found.rows), MOST_NODES)))
+        found = found.take(slice(MOST_NODES))
         if len(found.rows) < 2:
             return None
         scene, home = self._scene(found, usable)
 
         def attempt(length: int) -> Command | None:
-            nodes = found.take(np.arange(length))
-            trial = self._trials.without(scene, nodes.rows, np.flatnonzero(home < length))
-            return None if trial is None else self._command(MULTI, nodes, trial)
+            trial = self._trials.without(scene, found.rows[:length], np.arange(home.searchsorted(length)))
+            return None if trial is None else self._command(MULTI, found.take(slice(length)), trial)
 
         return largest_prefix(len(found.rows), attempt)
 
@@ -229,7 +233,7 @@ class Disruption:
 
     def _is_balanced(self, nodes: Candidates, price: float) -> bool:
         """Whether each pool with the Balanced policy finds its share of the move worth it."""
-        for number in np.unique(nodes.pool).tolist():
+        for number in sorted({*nodes.pool.tolist()}):
             pool = self._pools[number]
             if pool.consolidation != BALANCED:
                 continue

@@ -6,6 +6,7 @@ from bisect import bisect
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints
@@ -62,38 +63,25 @@ class Fleet:
         read = (state.version, self.heeded, len(request))
         if read == self._read_last and state.node_count + spare <= len(self.free):
             return
-        self._read_last, there = read, self.rows()
-        self.start = np.concatenate([self.start, np.zeros(len(request) - len(self.start), dtype=np.int64)])
-        changes = state.changes(self._seen)
+        self._read_last = read
+        if len(request) > len(self.start):
+            self.start = np.pad(self.start, (0, len(request) - len(self.start)))
+        nodes = state.record(self._seen).places(state.pod_node)
         # What `fits` hasn't been told of yet is looked at again once it has.
         self._seen = self.heeded
         if state.node_count + spare > len(self.free):
             self.free = np.zeros((2 * (state.node_count + spare), len(state.schema)), dtype=np.int64)
-            self._read(there)
-        if not self._names or 2 * len(there) < len(self._names):
-            self._name_all(there)
-        self._name(np.arange(self._named, state.node_count))
-        taken = [change.node_rows for change in changes if change.verb == "BOUND"]
-        others = [change.node_rows for change in changes if change.verb != "BOUND"]
-        resized = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
-        others += [state.pod_node[rows].astype(np.int64) for rows in resized]
-        if taken:
-            self._read(np.concatenate(taken))
-        if others:
-            nodes = np.unique(np.concatenate(others))
-            nodes = nodes[nodes >= 0]
-            self._read(nodes)
-            self._look_again(nodes[state.node_alive[nodes]])
+            self._read(self.rows())
+        if not self._names or 1.2 * np.count_nonzero(state.node_alive) < len(self._names):
+            self._name_all(self.rows())
+        if self._named < state.node_count:
+            self._name(np.arange(self._named, state.node_count))
+        nodes = nodes[nodes >= 0]
+        self._read(nodes)
+        kernels.claims.lower_starts(nodes[state.node_alive[nodes]], self.place, request, self.free, self.start)
 
     def _read(self, nodes: Ints) -> None:
         self.free[nodes] = (self._state.allocatable[:, nodes] - self._state.requested[:, nodes]).T
-
-    def _look_again(self, nodes: Ints) -> None:
-        """Where these may have room that they hadn't, classes begin there."""
-        request, free = self._fits.request, self.free[nodes]
-        fits = ((request[:, None] <= 0) | (request[:, None] <= free)).all(axis=2)
-        first = np.where(fits, self.place[nodes], len(self.by_name)).min(axis=1, initial=len(self.by_name))
-        self.start = np.minimum(self.start, first)
 
     def _name_all(self, there: Ints) -> None:
         names = [self._state.node_name(row) for row in there.tolist()]
@@ -109,11 +97,10 @@ class Fleet:
             name = self._state.node_name(row)
             place = bisect(self._names, name)
             self._names.insert(place, name)
-            self.by_name = np.insert(self.by_name, place, row)
+            self.by_name = np.concatenate([self.by_name[:place], [row], self.by_name[place:]])
             self.start[self.start >= place] += 1
-        if len(new):
-            self._named += len(new)
-            self._number()
+        self._named += len(new)
+        self._number()
 
     def _number(self) -> None:
         if len(self.place) < self._state.node_count:

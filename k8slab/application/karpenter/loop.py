@@ -128,7 +128,7 @@ class Karpenter:
         self._finder = CandidateFinder(state, provider, pods, budgets, pools, offerings, marked, config.starts)
         reasons = Reasons()
         self._disruption = Disruption(
-            trials, self._finder, provider, pools, offerings, self._unplaced, reasons,
+            trials, self._finder, pods, provider, pools, offerings, self._unplaced, reasons,
             spot_to_spot=config.spot_to_spot,
         )
         self._launcher = Launcher(fleet, provider, offerings, config.registration_ns)
@@ -178,7 +178,7 @@ class Karpenter:
             self._provider.gives_up_ns(config.registration_ns), self._again_ns() if self._holding else NEVER,
         )  # fmt: skip
         next_ns = NEVER if due_ns is None else due_ns
-        return NO_ROUNDS._replace(next_ns=next_ns, before_ns=min(ends), batches=self._batches)
+        return Rounds(next_ns, 0, min(ends), NO_ROUNDS.most, NO_ROUNDS.shared, self._batches)
 
     def skip_rounds(self, before_ns: int) -> None:
         """Pods that found no node meanwhile are in the batch as if it had been woken by each."""
@@ -189,12 +189,11 @@ class Karpenter:
         self._known = self._waiting()
 
     def run_once(self, now_ns: int) -> None:
-        changes = self._state.changes(self._seen)
+        done = self._state.record(self._seen)
         self._seen = self._state.version
-        self._pods.heed(changes)
-        self._fits.heed(changes)
+        self._fits.heed(done)
         self._fleet.heeded = self._seen
-        self._finder.heed(changes)
+        self._finder.heed(done)
         self._look_who_waits()
         if self._new or self._again_ns() <= now_ns:
             self._trigger(now_ns)
@@ -211,7 +210,7 @@ class Karpenter:
     def _look_who_waits(self) -> None:
         rows = self._waiting()
         if rows is not self._known:
-            self._new = self._new or bool(len(np.setdiff1d(rows, self._known)))
+            self._new = self._new or not {*self._known.tolist()}.issuperset(rows.tolist())
             self._known = rows
 
     def _trigger(self, now_ns: int) -> None:
@@ -220,8 +219,7 @@ class Karpenter:
 
     def _unplaced(self, now_ns: int) -> tuple[Ints, Ints]:
         """int64[], pods that wait; int64[], pods that nodes on their way out still hold, and may let go some day."""
-        rows = self._pods.rows()
-        rows = self._pods.movers(rows[self._termination.marked()[self._state.pod_node[rows]]])
+        rows, _ = self._pods.movers(self._termination.marked().nonzero()[0])
         return self._waiting(), rows[~self._budgets.holds_for_good(rows, now_ns)]
 
     # -- nodes on their way out ----------------------------------------------------------------
@@ -308,17 +306,17 @@ class Karpenter:
             return False
         self._teller.command(number, command, "replace", "", now_ns)
         replaced = counted(len(command.nodes.rows), "node")
-        self._teller.launched(option, len(command.nodes.movers), f"replaces {replaced}", now_ns)
+        self._teller.launched(option, int(command.nodes.movers.sum()), f"replaces {replaced}", now_ns)
         self._looking.replacing.append(_Replacing(number, command, launched))
         self._trigger(now_ns)
         return True
 
     def _expire(self, now_ns: int) -> None:
         """Nodes that are too old go at once, whatever budgets say."""
-        spans = np.array([pool.expire_after_ns for pool in self._pools], dtype=np.int64)
-        if (spans == NEVER).all():
+        spans = [pool.expire_after_ns for pool in self._pools]
+        if min(spans) == NEVER:
             return
-        old = self._finder.older_than(spans, now_ns)
+        old = self._finder.older_than(np.array(spans, dtype=np.int64), now_ns)
         if not len(old.rows):
             return
         self._looking.numbers += 1

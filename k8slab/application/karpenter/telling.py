@@ -95,10 +95,9 @@ class Teller:
 
     def _going(self, nodes: Candidates, reason: str, now_ns: int) -> None:
         of = self._provider.group_of()
-        pods = np.bincount(nodes.home, minlength=len(nodes.rows))
-        for place, node in enumerate(nodes.rows.tolist()):
-            action = "scale-down-empty" if nodes.empty[place] else "scale-down"
-            self._step(action, int(of[node]), int(pods[place]), node, reason, now_ns)
+        for node, pods in zip(nodes.rows.tolist(), nodes.movers.tolist(), strict=True):
+            action = "scale-down" if pods else "scale-down-empty"
+            self._step(action, int(of[node]), pods, node, reason, now_ns)
 
     def _disruption(
         self, number: int, method: str, reason: str, decision: str, nodes: Candidates, savings: float, types: str,

@@ -46,6 +46,7 @@ class Termination:
         self._pods = pods
         self._is_marked: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
         self._going: dict[int, _Going] = {}
+        self._next_ns: int | None = None
 
     def marked(self) -> npt.NDArray[np.bool_]:
         """bool[N]: nodes that are going, or will when their replacement is there."""
@@ -73,17 +74,21 @@ class Termination:
         self.mark(node)
         force_ns = NEVER if grace_ns == NEVER else now_ns + grace_ns
         self._going.setdefault(node, _Going(node, reason, now_ns, force_ns, now_ns))
+        self._next_ns = now_ns
 
     def next_ns(self) -> int | None:
-        return min((one.next_ns for one in self._going.values()), default=None)
+        return self._next_ns
 
     def proceed(self, now_ns: int) -> list[tuple[int, str]]:
         """Go on with those that are due; gives the nodes that are gone, and why they went."""
+        if self._next_ns is None or self._next_ns > now_ns:
+            return []
         due = [one for one in self._going.values() if one.next_ns <= now_ns]
         gone = [one for one in due if self._go_on(one, now_ns)]
         for one in gone:
             del self._going[one.node]
             self._is_marked[one.node] = False
+        self._next_ns = min((one.next_ns for one in self._going.values()), default=None)
         return [(one.node, one.reason) for one in gone]
 
     def _go_on(self, one: _Going, now_ns: int) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.application.fits import Fits
 from k8slab.application.karpenter.fleet import Fleet
 from k8slab.application.karpenter.pools import UNLIMITED, Offerings, Pool
@@ -127,7 +128,6 @@ class TrialScheduler:
     def scene(self, pods: Ints, duty: Duty, usable: Mask) -> Scene:
         """Pods to be placed now. usable : bool[G], options that can be had"""
         state, fits, fleet = self._state, self._fits, self._fleet
-        fits.sync()
         classes = fits.class_of(pods)
         coming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
         fleet.sync(len(coming))
@@ -139,17 +139,11 @@ class TrialScheduler:
             fits.verdicts(), fits.on_template, fleet.start,
         )  # fmt: skip
         options = self._options._replace(on_option=fits.on_template & usable, remaining=self._remaining())
-        asked = Pods(duty, classes, fits.request, (self._turns()[classes] << 40) + pods)
-        slow = self._slow(classes)
+        asked = Pods(duty, classes, fits.request, (self._turns().take(classes) << 40) + pods)
+        slow = fits.any_relational(classes)
         if not slow:
-            from k8slab.kernels.claims import first_rooms
-
-            first_rooms(asked, nodes)
+            kernels.claims.first_rooms(asked, nodes)
         return Scene(pods, asked, nodes, fleet.place, options, slow)
-
-    def _slow(self, classes: Codes32) -> bool:
-        """Whether any of these looks at other pods, or prefers something."""
-        return bool(self._fits.relational[classes].any())
 
     def _turns(self) -> Ints:
         """int64[C]: by cpu, then memory, largest first; within a turn who came first."""
@@ -198,18 +192,16 @@ class TrialScheduler:
         return self._run(scene, pods, scene.place[nodes].tolist(), strict=True, most=1)
 
     def _run(self, scene: Scene, pods: Ints, closed: Sequence[int], *, strict: bool, most: int) -> Trial | None:
-        queue, scene = pods[np.argsort(scene.pods.turn[pods])], self._relieved(scene, closed)
+        queue, scene = pods[scene.pods.turn[pods].argsort()], self._relieved(scene, closed)
         if scene.slow:
             claims, target, left = self._by_policy(scene, queue, closed, strict=strict, most=most)
             return None if claims < 0 else self._trial(scene, queue, target, left)
-        from k8slab.kernels.claims import schedule
-
         is_open = scene.nodes.is_open.copy()
         is_open[list(closed)] = False
         target = np.full(len(scene.rows), -1, dtype=np.int64)
         left = np.zeros((most + 1, len(scene.options.pool)), dtype=np.bool_)
         used = np.zeros((most + 1, self.request.shape[1]), dtype=np.int64)
-        claims = schedule(
+        claims = kernels.claims.schedule(
             queue, strict, scene.pods, scene.nodes._replace(is_open=is_open), scene.options, most, target, left, used,
             np.zeros(most + 1, dtype=np.int64),
         )  # fmt: skip
@@ -234,9 +226,7 @@ class TrialScheduler:
         """The first candidate, from `begin` on, without which all would do; their number if none is. Fills `moves`."""
         if scene.slow:
             return self._first_move_by_policy(scene, moves, begin)
-        from k8slab.kernels.claims import first_move
-
-        found: int = first_move(
+        found: int = kernels.claims.first_move(
             begin, moves.nodes, moves.price, moves.option, moves.head, moves.pods, moves.base, scene.pods, scene.nodes,
             scene.options, moves.outcome, moves.target, moves.left,
         )  # fmt: skip
@@ -245,7 +235,7 @@ class TrialScheduler:
     def _first_move_by_policy(self, scene: Scene, moves: Moves, begin: int) -> int:
         for n in range(begin, len(moves.nodes)):
             pods = np.concatenate([moves.base, moves.pods[moves.head[n] : moves.head[n + 1]]])
-            queue = pods[np.argsort(scene.pods.turn[pods])]
+            queue = pods[scene.pods.turn[pods].argsort()]
             closed = [int(moves.nodes[n])]
             claims, _, left = self._by_policy(self._relieved(scene, closed), queue, closed, strict=True, most=1)
             if claims >= 0:
@@ -274,14 +264,12 @@ class Moves:
 
     @classmethod
     def of(cls, scene: Scene, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, home: Ints) -> Moves:
-        """home : int64[P], the candidate that each of the scene's pods is on, -1 for those to be placed in any case"""
-        # Sixteen bits are sorted by their digits: a tenth of the time for ten thousand pods.
-        small = home.astype(np.int16) if len(node_rows) < 2**15 else home
-        pods, base = np.argsort(small, kind="stable"), int(np.count_nonzero(home < 0))
-        head = np.concatenate([[0], np.cumsum(np.bincount(home[pods[base:]], minlength=len(node_rows)))])
+        """home : int64[P] ascending, the candidate that each pod is on, -1 for those to be placed in any case"""
+        head = np.bincount(home + 1, minlength=len(node_rows) + 1).cumsum()
+        base = int(head[0])
         return cls(
-            scene.place[node_rows], price, option, head, pods[base:],
-            pods[:base][np.argsort(scene.pods.turn[pods[:base]])],
+            scene.place[node_rows], price, option, head - base, np.arange(base, len(home)),
+            scene.pods.turn[:base].argsort(),
             np.zeros(len(node_rows), dtype=np.int8), np.full(len(home), -1, dtype=np.int64),
             np.zeros((2, len(scene.options.pool)), dtype=np.bool_),
         )  # fmt: skip

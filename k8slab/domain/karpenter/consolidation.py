@@ -55,9 +55,10 @@ def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
 
 def _turns(pool: Ints) -> Ints:
     """int64[N]: how many of its pool come before each."""
-    order = np.argsort(pool, kind="stable")
-    pools, turn = pool[order], np.empty(len(pool), dtype=np.int64)
-    turn[order] = np.arange(len(pool)) - np.searchsorted(pools, pools)
+    turn = np.empty(len(pool), dtype=np.int64)
+    for number in range(pool.max(initial=-1) + 1):
+        (mine,) = (pool == number).nonzero()
+        turn[mine] = np.arange(len(mine))
     return turn
 
 

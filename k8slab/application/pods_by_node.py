@@ -1,0 +1,50 @@
+"""Which pods each node holds, for autoscalers that ask about a few of thousands of nodes every ten seconds."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.domain.columns import Ints, with_room
+from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+
+if TYPE_CHECKING:
+    from k8slab.kernels.cluster_snapshot import Holders
+
+_BOUND: Final = VERBS.index("BOUND")
+_FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
+
+
+class PodsByNode:
+    """Each node's pods in the order they were bound: of the state as it is now, and then of what it is told."""
+
+    def __init__(self, state: ClusterStatePort) -> None:
+        self._state = state
+        bound = np.flatnonzero(state.pod_node >= 0)
+        # Taken in with the first that is told, as nothing is compiled before a run begins.
+        self._untold = [(np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))]
+
+    @cached_property
+    def holders(self) -> Holders:
+        """For kernels."""
+        return kernels.cluster_snapshot.Holders(*np.zeros((5, 0), dtype=np.int64))
+
+    def move(self, done: Record, free: Ints | None = None) -> None:
+        """Take note of what was done next. free : int64[>= N, R], what nodes have left; kept in step"""
+        nodes, request = self._state.node_count, self._state.pod_request
+        if nodes > len(self.holders.first) or len(request) > len(self.holders.node):
+            rows = nodes, nodes, len(request), len(request), len(request)
+            self.holders = kernels.cluster_snapshot.Holders(*map(with_room, self.holders, rows, [-1] * 5))
+        free = np.empty((nodes, 0), dtype=np.int64) if free is None else free
+        for told in (*self._untold, done[:3]):
+            kernels.cluster_snapshot.move(*told, _BOUND, _FREES, request, self.holders, free)
+        self._untold.clear()
+
+    def on(self, nodes: Ints) -> tuple[Ints, Ints]:
+        """int64[n]: the pods on these nodes, one node after another; int64[n]: the place of each one's in `nodes`."""
+        begins = np.empty(len(nodes) + 1, dtype=np.int64)
+        rows = kernels.cluster_snapshot.pods_on(nodes, self.holders, begins)
+        return rows, np.arange(len(nodes)).repeat(begins[1:] - begins[:-1])
