@@ -446,6 +446,16 @@ def test_no_scan_is_left_out_where_agents_do_not_count(monkeypatch):
     assert len(found) > 10
 
 
+def test_an_unneeded_node_that_is_ready_again_goes_at_the_next_scan_while_pods_stream():
+    groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, unready_time="1h")]
+    pods = k8slab.Workload.from_frame({"pod": ["big", "tiny"], "cpu": [3, "1m"], "memory": ["1Gi", "1Mi"]})
+    parts = [pods.take(np.array([0])), PodStream("batch", pods.take(np.array([1])), Poisson("2s"), Exponential("5s"))]
+    down = ListedFailures(events=[{"node": "web-1", "at": "1m", "duration": "841s"}])
+    scalers = [ClusterAutoscaler(groups=groups, evict_bare_pods=True)]
+    run = k8slab.Simulation(cluster_of(groups), parts, policy=LOWEST, autoscalers=scalers, faults=[down]).run("30m")
+    assert steps(run, "time_ns", "node")[0] == (910 * S, "web-1")
+
+
 def test_bare_pods_hold_their_node_unless_told_otherwise():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3, max_size=3)]
     pods = k8slab.Workload.from_frame({"pod": ["a", "b", "c"], "cpu": [1, 1, 1], "memory": ["1Gi"] * 3})

@@ -122,7 +122,7 @@ class ClusterAutoscaler:
     @property
     def unneeded(self) -> dict[str, int]:
         """Nodes that could go, and since when."""
-        return {self._state.node_name(row): one.since_ns for row, one in self._down.unneeded.items()}
+        return {self._state.node_name(row): since_ns for row, since_ns in self._down.unneeded.items()}
 
     def next_ns(self, now_ns: int) -> int | None:
         deletion_ns = self._deletion.next_ns()

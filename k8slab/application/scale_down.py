@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -27,7 +27,6 @@ from k8slab.domain.cluster_autoscaler.scale_down import (
     UNNEEDED_NS,
     UNREADY_NS,
     UTILIZATION_THRESHOLD,
-    Unneeded,
 )
 from k8slab.domain.cluster_autoscaler.utilization import Skipped
 from k8slab.domain.columns import NEVER, Ints, with_room
@@ -61,17 +60,6 @@ class ScaleDownRules:
     skipped: Skipped = field(default_factory=Skipped)
     remember_ns: int = 300 * 10**9
     budget: DeletionBudget = field(default_factory=DeletionBudget)
-
-
-class UnneededNodes(NamedTuple):
-    """Nodes that could go, in the order in which they were tried. nodes, since_ns : int64[K]; ready : bool[K]"""
-
-    nodes: Ints
-    since_ns: Ints
-    ready: Mask
-
-
-_NOBODY = UnneededNodes(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.bool_))
 
 
 class ScaleDown:
@@ -111,7 +99,8 @@ class ScaleDown:
         self._least: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
         # int64[G, 2]: for how long an unready node and a ready one must be unneeded.
         self._spans = np.array([_spans(group, rules) for group in provider.groups], dtype=np.int64).reshape(-1, 2)
-        self._unneeded = _NOBODY
+        # Nodes that could go, in the order in which they were tried.
+        self._unneeded: Ints = np.zeros(0, dtype=np.int64)
         # bool[N], nodes that are worth trying by what they hold; and int64[N], since when they were unneeded.
         self._idle: Mask = np.zeros(0, dtype=np.bool_)
         self._since: Ints = np.zeros(0, dtype=np.int64)
@@ -120,22 +109,20 @@ class ScaleDown:
     # -- who is unneeded --------------------------------------------------------------------
 
     @property
-    def unneeded(self) -> dict[int, Unneeded]:
-        """Nodes that could go, by row: since when, and whether they are ready."""
-        columns = zip(*(column.tolist() for column in self._unneeded), strict=True)
-        return {node: Unneeded(since_ns, ready) for node, since_ns, ready in columns}
+    def unneeded(self) -> dict[int, int]:
+        """Nodes that could go, by row: since when."""
+        return {node: self._since.item(node) for node in self._unneeded.tolist()}
 
     def forget(self) -> None:
         """No node counts as unneeded any longer; the next look begins anew."""
-        self._since[self._unneeded.nodes] = NEVER
-        self._unneeded = _NOBODY
+        self._since[self._unneeded] = NEVER
+        self._unneeded = self._unneeded[:0]
 
     def take(self, nodes: list[int]) -> list[int]:
         """Unneeded nodes go: since when they were unneeded."""
-        since_ns, known = [self._since.item(node) for node in nodes], self._unneeded
+        since_ns = [self._since.item(node) for node in nodes]
         self._since[nodes] = NEVER
-        stays = self._since[known.nodes] != NEVER
-        self._unneeded = UnneededNodes(known.nodes[stays], known.since_ns[stays], known.ready[stays])
+        self._unneeded = self._unneeded[self._since[self._unneeded] != NEVER]
         return since_ns
 
     def heed(self, nodes: Ints) -> None:
@@ -172,15 +159,12 @@ class ScaleDown:
         """
         if self.tries_again_ns() <= now_ns:
             self._remembered = {node: until for node, until in self._remembered.items() if until > now_ns}
-        known, since_ns = self._unneeded, self._since
         candidates = self._candidates(kept, sizes)
         could = self._could_go(candidates, kept, now_ns) if len(candidates) else candidates
-        if not len(could) and not len(known.nodes):
-            return
-        ready = _IS_READY.take(self._state.node_state[could])
-        self._unneeded = UnneededNodes(could, np.minimum(since_ns[could], now_ns), ready)
-        since_ns[known.nodes] = NEVER
-        since_ns[could] = self._unneeded.since_ns
+        if len(could) or len(self._unneeded):
+            since_ns = np.minimum(self._since[could], now_ns)
+            self.forget()
+            self._unneeded, self._since[could] = could, since_ns
 
     def tries_again_ns(self) -> int:
         """When a node that couldn't be emptied is tried again."""
@@ -218,7 +202,7 @@ class ScaleDown:
         """float64[N]: how much of the larger share of some resources, int64[.], may be requested of a node that comes
         to be worth trying, -1 where that doesn't matter; None if some node is unneeded already, or holds GPUs, or if
         some pods don't count."""
-        if len(self._unneeded.nodes) or self._gpu.any() or self._skips or self._running.some_are_expendable:
+        if len(self._unneeded) or self._gpu.any() or self._skips or self._running.some_are_expendable:
             return None
         of = self._provider.group_of()
         threshold = self._threshold.copy()
@@ -289,13 +273,14 @@ class ScaleDown:
 
     def overdue(self, now_ns: int) -> Ints:
         """int64[]: the nodes that have been unneeded for long enough."""
-        nodes = self._unneeded.nodes
+        nodes = self._unneeded
         return nodes[self._kept_until_ns() < now_ns] if len(nodes) else nodes
 
     def _kept_until_ns(self) -> Ints:
-        """int64[K], of the unneeded nodes."""
-        nodes, since_ns, ready = self._unneeded
-        return np.asarray(since_ns + self._spans.take(2 * self._provider.group_of()[nodes] + ready))
+        """int64[K], of the unneeded nodes; by whether they are ready now, which is what the next look will find."""
+        nodes = self._unneeded
+        ready = _IS_READY.take(self._state.node_state[nodes])
+        return np.asarray(self._since[nodes] + self._spans.take(2 * self._provider.group_of()[nodes] + ready))
 
     def due(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
         """What goes now, within group minima and the budget. sizes, ongoing : int64[G]; in_progress : empty, drained"""
@@ -310,7 +295,7 @@ class ScaleDown:
     def due_from_ns(self, next_ns: int, sizes: Ints, ongoing: Ints) -> int:
         """No node goes before this instant, whatever looks from `next_ns` on find, while groups are of these sizes."""
         mine = sizes - ongoing > self._least
-        known = self._kept_until_ns()[mine.take(self._provider.group_of()[self._unneeded.nodes])]
+        known = self._kept_until_ns()[mine.take(self._provider.group_of()[self._unneeded])]
         return 1 + int(known.min(initial=next_ns + self._spans[mine].min(initial=NEVER - 1 - next_ns)))
 
     def _ready_to_go(self, nodes: Ints, left: list[int]) -> tuple[list[GroupNodes], list[GroupNodes]]:
