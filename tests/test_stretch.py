@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -10,12 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from k8slab.datasets import Cluster, Workload
+from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.probe_times import Probes
 from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import StateConflict
+from k8slab.kernels.play import batches
 from k8slab.policies import policy
 from k8slab.simulation.arrivals import Poisson
 from k8slab.simulation.autoscalers import HorizontalAutoscaler, Metric, ScalingBehavior, build_autoscalers
@@ -159,6 +162,27 @@ def test_only_pods_that_take_devices_go_step_by_step(seed):
     assert quick < len(steps) / 2
 
 
+def test_only_pods_that_come_to_a_node_which_evicts_go_step_by_step():
+    nodes = replace(NODES, taints=Codes.of([(Taint("mine", "", "NoExecute"),), (), ()]))
+    shape = Workload.of(["s"], [[100, 100, 1]])
+    guest = replace(shape, tolerations=Codes.of([(Toleration("mine", "Exists", "", "NoExecute", 60),)]))
+    parts = [
+        PodStream("plain", shape, Poisson("5s"), Exponential("30s")),
+        PodStream("guest", guest, Poisson("5m"), Exponential("1m")),
+    ]
+    found, instants = [], []
+    for leaps in (True, False):
+        world = new_world(nodes, parts, KUBE, 0, 3600 * SECOND_NS)
+        build_health(world)
+        world.calendar.leaper = world.calendar.leaper if leaps else None
+        instants.append([])
+        world.calendar.run_until(world.until_ns, each=instants[-1].append)
+        found.append(columns(world.state))
+    assert found[0] == found[1]
+    assert "taint mine" in world.sink.columns("healing")["reason"]
+    assert len(instants[0]) < len(instants[1]) / 2
+
+
 SWING = Load("1", swing=0.9, period="20m", peak="7m")
 
 
@@ -227,6 +251,18 @@ def play(state: ClusterState, *told: tuple[int, str, int, int], force: bool = Fa
     at, verbs, pods, nodes = zip(*told, strict=True)
     codes = np.array([VERBS.index(verb) for verb in verbs], dtype=np.int8)
     state.play(np.array(at), codes, np.array(pods), np.array(nodes), force=force)
+
+
+@given(st.lists(st.tuples(st.integers(0, 2), st.integers(-1, 2)), max_size=6), st.booleans())
+def test_neighbours_of_one_instant_and_kind_are_one_batch(told, in_order):
+    told = sorted(told, key=lambda one: one[0]) if in_order else told
+    at, kinds = np.array(told, dtype=np.int64).reshape(-1, 2).T.copy()
+    firsts = np.empty_like(at)
+    count = batches(at, kinds.astype(np.int8), firsts)
+    if at.tolist() != sorted(at) or -1 in kinds:
+        assert count == -1
+    else:
+        assert firsts[:count].tolist() == [k for k, one in enumerate(told) if [one] != told[k - 1 : k]]
 
 
 def test_playing_is_as_calling_the_verbs():

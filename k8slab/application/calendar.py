@@ -96,12 +96,14 @@ class LeaperPort(Protocol):
         *,
         some_may_wait: bool,
         nodes_may_join: bool,
+        heeded: Collection[int],
         rounds: Rounds | None,
     ) -> bool:
         """Live through all that they do before this instant, and these look ahead beside them.
 
         some_may_wait  : whether an instant in which a pod finds no node may be one of them
         nodes_may_join : whether one in which a node joins may be
+        heeded         : none may in which a pod is bound to one of these nodes
         rounds         : of somebody who looks around, up to the first of them that isn't for nothing; None for nobody
 
         False, and nobody went ahead, where that must go step by step.
@@ -117,8 +119,8 @@ class Calendar:
 
     A controller that has `heeds_pods = False` promises not to be woken by pods that come,
     are bound and succeed; if all do, a leaper may live through long stretches of that. One that
-    has `heeds_waiting = True` beside is woken by pods that find no node; where all have `heeds_nodes = False`,
-    nobody is woken by nodes that join.
+    has `heeds_waiting = True` beside is woken by pods that find no node, one that has `heeds_pods_on` by those
+    that are bound to these nodes; where all have `heeds_nodes = False`, nobody is woken by nodes that join.
     """
 
     leaper: LeaperPort | None = None
@@ -135,6 +137,7 @@ class Calendar:
         self._far_sighted: list[FarSighted] = []
         # The first of those that have rounds: whether one has takes long to ask.
         self._patient: Patient | None = None
+        self._heeding_some: list[Any] = []
         for controller in controllers:
             self.add(controller)
 
@@ -151,7 +154,7 @@ class Calendar:
         if isinstance(controller, FarSighted):
             self._far_sighted.append(controller)
         self._controllers.sort(key=lambda one: (one.rank, one.name))
-        self._look_for_patient()
+        self._sort_out()
 
     def remove(self, name: str) -> None:
         """Call this controller no more. UnknownName if there is none of this name."""
@@ -160,16 +163,17 @@ class Calendar:
             raise UnknownName("controller", name, names)
         gone = self._controllers.pop(names.index(name))
         self._far_sighted = [one for one in self._far_sighted if one is not gone]
-        self._look_for_patient()
+        self._sort_out()
 
     def wrap(self, make: Callable[[ControllerPort], ControllerPort]) -> None:
         """Let each controller be called through what `make` makes of it: of the same name and rank."""
         self._controllers = [make(one) for one in self._controllers]
         self._far_sighted = [one for one in self._controllers if isinstance(one, FarSighted)]
-        self._look_for_patient()
+        self._sort_out()
 
-    def _look_for_patient(self) -> None:
+    def _sort_out(self) -> None:
         self._patient = next((one for one in self._controllers if isinstance(one, Patient)), None)
+        self._heeding_some = [one for one in self._controllers if hasattr(one, "heeds_pods_on")]
 
     def next_ns(self) -> int:
         """When a controller is due next, NEVER if none is."""
@@ -245,6 +249,7 @@ class Calendar:
             leapt = leaper.leap(
                 min(before_ns, own_ns), self._far_sighted, nodes_may_join=nodes_may_join, rounds=rounds,
                 some_may_wait=not _any_heeds("heeds_waiting", others, default=False),
+                heeded=[row for one in self._heeding_some for row in one.heeds_pods_on],
             )  # fmt: skip
         if patient is not None and rounds is not None and leapt:
             patient.skip_rounds(self._clock.now())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 import numpy as np
@@ -57,6 +57,7 @@ class NodeLifecycleController:
 
     name = "node-lifecycle"
     rank: int = Rank.NODE_LIFECYCLE
+    heeds_pods = False
     # Where several decide: its turns, and what it has in mind between them.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
@@ -110,11 +111,9 @@ class NodeLifecycleController:
             self._queues[zone] = EvictionQueue(rate)
 
     @property
-    def heeds_pods(self) -> bool:
-        """Whether pods may come to a node that lets them stay for a while only."""
-        # Nobody comes to a node that is silent, but for those that tolerate that it is.
-        code, alive = self._state.node_state.item, self._state.node_alive.item
-        return any(code(row) not in _READY and alive(row) for row in self._evicting)
+    def heeds_pods_on(self) -> Collection[int]:
+        """The nodes that let pods stay for a while only."""
+        return self._evicting.keys()
 
     # -- what others say ---------------------------------------------------------------
 
@@ -266,11 +265,9 @@ class NodeLifecycleController:
     def _count(self, silent: np.ndarray) -> dict[str, tuple[int, int]]:
         """Zone -> (ready, not ready)."""
         counted = self._state.node_alive & self._counts
-        ready, lost = (
-            np.bincount(self._zone_of[counted & which], minlength=len(self._zones)).tolist()
-            for which in (~silent, silent)
-        )
-        return dict(zip(self._zones, zip(ready, lost, strict=True), strict=True))
+        lost = np.bincount(self._zone_of[counted & silent], minlength=len(self._zones)).tolist()
+        there = [int(np.count_nonzero(counted & (self._zone_of == code))) for code in range(len(self._zones))]
+        return {zone: (nodes - out, out) for zone, nodes, out in zip(self._zones, there, lost, strict=True)}
 
     def _know_nodes(self) -> None:
         known, count = len(self._zone_of), self._state.node_count

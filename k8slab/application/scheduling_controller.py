@@ -161,7 +161,7 @@ class SchedulingController:
         return self._sequence
 
     def rules(self, down: Mask) -> Rules:
-        """How pods that are refused wait. down : bool[d], nodes on which nothing ends"""
+        """How pods that are refused wait. down : bool[d], see Rules"""
         return Rules(
             self._spans, WINDOW_NS, self._backoff.max_ns != 0, LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS, down
         )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
@@ -101,11 +100,6 @@ class Codes(Generic[V]):
     def to_array(self) -> npt.NDArray[np.object_]:
         """object[N] of the values, None where there is none."""
         return np.array([*self.values, None], dtype=object)[self.codes]
-
-    @cached_property
-    def has_blank(self) -> bool:
-        """Whether "" is among the values, of which a label that names hosts has thousands."""
-        return "" in self.values
 
     def equals(self, value: V) -> npt.NDArray[np.bool_]:
         """bool[N]: which rows have this value."""

@@ -70,7 +70,7 @@ class Rules(NamedTuple):
     window_ns : back-offs that end in the same window are over together
     backs_off : False for no back-off at all
     late_ns, every_ns : who waits for longer than late_ns is tried at the next multiple of every_ns
-    down     : bool[d]   nodes on which nothing ends; those beyond d aren't any
+    down     : bool[d]   nodes where more follows from a binding, as from one that is down; those beyond d aren't any
     """
 
     spans_ns: Ints

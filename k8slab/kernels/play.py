@@ -145,3 +145,17 @@ def play(at_ns, kinds, pods, nodes, cluster, phases, force):
     for k in range(kinds.shape[0]):
         _stamp(cluster, at_ns[k], kinds[k], pods[k], nodes[k])
     return -1
+
+
+@borrowing_kernel
+def batches(at_ns, kinds, firsts):
+    """Fill `firsts`, int64[K], with where each run of one instant and kind begins; gives how many there are, and -1 if
+    time goes back or a kind is below 0."""
+    count = 0
+    for k in range(kinds.shape[0]):
+        if kinds[k] < 0 or (k > 0 and at_ns[k] < at_ns[k - 1]):
+            return -1
+        if k == 0 or at_ns[k] != at_ns[k - 1] or kinds[k] != kinds[k - 1]:
+            firsts[count] = k
+            count += 1
+    return count

@@ -58,6 +58,17 @@ def put(heap, size, due_ns, at_ns, rows):
 
 
 @borrowing_kernel
+def ends_of(rows, start_ns, lifetime_ns, node, end_ns):
+    """Fill `end_ns` with when these pods end that started then; NEVER for those that are on no node any more.
+
+    rows, start_ns, end_ns : int64[n]; lifetime_ns : int64[P]; node : int32[P]
+    """
+    for i in range(rows.shape[0]):
+        runs = node[rows[i]] >= 0
+        end_ns[i] = start_ns[i] + min(lifetime_ns[rows[i]], NEVER - start_ns[i]) if runs else NEVER
+
+
+@borrowing_kernel
 def take_before(heap, size, due_ns, before_ns, taken):
     """Take all that are due before this instant; gives how many are left, and how many of them counted.
 

@@ -43,7 +43,7 @@ class SoftSpread(NamedTuple):
         for number, column in enumerate(columns):
             if column is not None:
                 domain[number] = column.codes[rows] + 1
-                if column.has_blank:
+                if "" in column.values:
                     return None
         return None if (domain[self.strict] == 0).any() else self.spreads._replace(domain=domain, here=here)
 

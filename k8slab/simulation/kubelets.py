@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.application.calendar import Rank
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.models import POD_PHASES, PodPhase
@@ -167,33 +168,31 @@ class Kubelets:
         self._at_risk.view[[row for _, row, _ in self._strikes(rows, 0)]] = True
 
     def _strikes(self, pod_rows: Ints, start_ns: Ints | int) -> list[Strike]:
-        start_ns = np.full(len(pod_rows), start_ns)
-        starts = self._starts(pod_rows, start_ns, self.ends_of(pod_rows, start_ns))
+        starts = self._starts(pod_rows, np.full(len(pod_rows), start_ns))
         return [strike for foresee in self._foresees if foresee is not None for strike in foresee(starts)]
 
-    def ends_of(self, pod_rows: Ints, start_ns: Ints | int) -> Ints:
-        """int64[n]: when these pods end if they start then."""
-        return np.asarray(start_ns + np.minimum(self.lifetime(pod_rows), NEVER - start_ns))
-
-    def started(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> None:
-        """These pods' containers started; somebody else minds when they end."""
+    def started(self, pod_rows: Ints, start_ns: Ints) -> None:
+        """These pods' containers started then; those that still run end when their time is over."""
+        end_ns = np.empty_like(start_ns)
+        kernels.timers.ends_of(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
+        self._timers.put(end_ns, pod_rows)
         if not self._watchers:
             return
         if np.count_nonzero(self._at_risk.view[pod_rows]):
-            starts = self._starts(pod_rows, start_ns, end_ns)
+            starts = self._starts(pod_rows, start_ns)
             for watcher in self._watchers:
                 watcher(starts)
         self._begun.view[pod_rows] += 1
         self._at_risk.view[pod_rows] = True
 
-    def _starts(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints) -> Starts:
+    def _starts(self, pod_rows: Ints, start_ns: Ints) -> Starts:
+        end_ns = start_ns + np.minimum(self._lifetime.view[pod_rows], NEVER - start_ns)
         before = self._begun.view[pod_rows]
         again = before.nonzero()[0]
         return Starts(pod_rows, start_ns, end_ns, again, before[again])
 
     def put_back(self, at_ns: Ints, pod_rows: Ints) -> None:
-        """These pods end then."""
-        self._grow()
+        """These pods, which were taken, end then."""
         self._timers.put(at_ns, pod_rows)
 
     def passed_over(self) -> None:
@@ -237,10 +236,10 @@ class Kubelets:
             lost = self.down(self._state.pod_node[pod_rows])
             self._never_ready(pod_rows[lost])
             pod_rows = pod_rows[~lost]
-        ends = self.ends_of(pod_rows, at_ns)
-        if at_ns < NEVER and self._watchers:
-            self.started(pod_rows, np.full(len(pod_rows), at_ns), ends)
-        self.put_back(ends, pod_rows)
+        if at_ns < NEVER:
+            self.started(pod_rows, np.full(len(pod_rows), at_ns))
+        else:
+            self._timers.cancel(pod_rows)
 
     def _never_ready(self, pod_rows: Ints) -> None:
         if len(pod_rows):

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from k8slab.application.calendar import FarSighted
 from k8slab.application.scheduling_controller import SchedulingController, Waiting
 from k8slab.application.workload_controller import WorkloadController
-from k8slab.domain.columns import Ints
+from k8slab.domain.columns import Ints, with_room
 from k8slab.domain.devices import asked_units, counts_devices
 from k8slab.domain.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
@@ -104,6 +104,7 @@ class Stretch:
         *,
         some_may_wait: bool = True,
         nodes_may_join: bool = True,
+        heeded: Collection[int] = (),
         rounds: Rounds | None = None,
     ) -> bool:
         """Live through all instants before this one; False, and nothing done, where that can't be done at once."""
@@ -126,7 +127,7 @@ class Stretch:
             pods, scheduler = self._pods(rows, some_may_wait), self._scheduler
             course = Course(
                 before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
-                scheduler.rules(self._kubelets.nodes_down), self._as_columns(joining), rounds or NO_ROUNDS,
+                scheduler.rules(self._down_or(heeded)), self._as_columns(joining), rounds or NO_ROUNDS,
             )  # fmt: skip
             stop_ns = self._live(course, [template for _, template in joining])
         for one in beside:
@@ -157,6 +158,14 @@ class Stretch:
             return self._cloud.ahead(before_ns)
         join_ns = self._cloud.next_ns(before_ns)
         return [], before_ns if join_ns is None else min(before_ns, join_ns)
+
+    def _down_or(self, heeded: Collection[int]) -> npt.NDArray[np.bool_]:
+        """bool[.]: these nodes, and those that are down."""
+        nodes = self._kubelets.nodes_down
+        if heeded:
+            nodes = with_room(nodes, self._state.node_count).copy()
+            nodes[[*heeded]] = True
+        return nodes
 
     def _as_columns(self, joining: Sequence[tuple[int, NodeTemplate]]) -> Joins:
         if not joining:
@@ -227,12 +236,9 @@ class Stretch:
         self._state.play(told.at_ns, _VERBS.take(told.verb), told.pod, told.node, force=self._force)
         self._clock.sleep_until(told.at_ns.item(-1))
         self._placer.settle()
-        bound = told.verb == BOUND
-        at, rows = told.at_ns[bound], told.pod[bound]
-        ends = self._kubelets.ends_of(rows, at)
-        runs = self._state.pod_node[rows] >= 0
-        self._kubelets.put_back(ends[runs], rows[runs])
-        self._kubelets.started(rows, at, ends)
+        if BOUND in verbs:
+            (bound,) = (told.verb == BOUND).nonzero()
+            self._kubelets.started(told.pod[bound], told.at_ns[bound])
         self._arrivals.advance(verbs.count(ADDED))
         line, waiting = lived.line, self._scheduler.queue
         if len(line) or len(waiting):

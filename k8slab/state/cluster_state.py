@@ -64,9 +64,9 @@ class ClusterState(NodeVerbs, PodVerbs):
         Raises StateConflict for the first that isn't legal, and then nothing has changed.
         """
         with self.lock:
-            assert not np.count_nonzero(at_ns[1:] < at_ns[:-1]), "instants aren't sorted"
-            kinds = _PLAYED.take(verbs)
-            assert -1 not in kinds.tolist(), f"verbs {sorted({VERBS[v] for v in verbs[kinds < 0]})} can't be played"
+            kinds, firsts = _PLAYED.take(verbs), np.empty(len(verbs), dtype=np.int64)
+            entries = kernels.play.batches(at_ns, kinds, firsts)
+            assert entries >= 0, f"instants aren't sorted, or one of {sorted({VERBS[v] for v in verbs})} isn't played"
             columns = kernels.play.Cluster(
                 self._allocatable.whole, self._requested.whole, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
@@ -79,7 +79,7 @@ class ClusterState(NodeVerbs, PodVerbs):
                     f"{at_ns[wrong]:,} ns, after the {wrong:,} before it: the pod doesn't wait, isn't there, or the "
                     "node hasn't the room"
                 )
-            self.journal.append_many(at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
+            self.journal.append_many(firsts[:entries], at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
 
     def check(self) -> None:
         """Recompute every aggregate the slow way and assert that the columns agree."""

@@ -56,15 +56,11 @@ class Journal:
             self.entries += 1
 
     def append_many(
-        self, at_ns: npt.NDArray[np.int64], verbs: npt.NDArray[np.int8], pod_rows: Rows, node_rows: Rows, value: Rows
+        self, firsts: Ints, at_ns: Ints, verbs: npt.NDArray[np.int8], pod_rows: Rows, node_rows: Rows, value: Rows
     ) -> None:
-        """Record verbs of several instants, each on one row; neighbours of one instant and verb are one entry."""
-        if not len(at_ns):
-            return
+        """Record verbs of several instants, each on one row. firsts : where among them each entry begins"""
         start = self._write(len(at_ns), at_ns, verbs, pod_rows, node_rows, value)
-        (last,) = ((at_ns[1:] != at_ns[:-1]) | (verbs[1:] != verbs[:-1])).nonzero()
-        self._first.append(start)
-        self._first.extend((last + (start + 1)).tolist())
+        self._first.frombytes((firsts + start).tobytes())
         self.entries = len(self._first)
 
     def _write(self, count: int, *given: Any) -> int:
