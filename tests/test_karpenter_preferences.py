@@ -304,7 +304,7 @@ def test_a_node_that_gets_a_disliked_taint_is_avoided_from_then_on():
 
     assert found() == ({0: 0}, [])
     state.update_node(0, taints=(Taint("old", effect="PreferNoSchedule"),))
-    fits.node_updated(np.array([0]))
+    fits.heed(state.record(state.version - 1))
     assert found() == ({}, [([0], [0])])
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab.application.calendar import Calendar
-from k8slab.application.karpenter.trial import TrialScheduler
+from k8slab.application.fits import Fits
 from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.moving import DO_NOT_DISRUPT
@@ -530,7 +530,7 @@ def test_preferences_launch_nodes_and_keep_them():
 @pytest.mark.parametrize("seed", range(2))
 def test_plug_in_by_plug_in_plans_what_the_kernels_plan(monkeypatch, seed):
     quick = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
-    monkeypatch.setattr(TrialScheduler, "_slow", lambda self, classes: True)
+    monkeypatch.setattr(Fits, "any_relational", lambda self, classes: True)
     slow = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
     assert len(decided(quick, "method")) > 1
     assert quick.frames.node_scaling.equals(slow.frames.node_scaling)

@@ -15,7 +15,7 @@ from k8slab.application.evictor import Evictor
 from k8slab.application.fits import Fits
 from k8slab.application.node_deletion import DeletionTimes, NodeDeletion
 from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.running_pods import RunningPods
+from k8slab.application.running_pods import PodKinds
 from k8slab.application.scale_down import ScaleDown, ScaleDownRules
 from k8slab.application.scale_up import ScaleUp, ScaleUpLimits, ScaleUpPlan
 from k8slab.application.young_pods import YoungPods
@@ -85,7 +85,7 @@ class ClusterAutoscaler:
         *,
         waiting: Callable[[], Ints],
         choose: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
-        running: RunningPods,
+        running: PodKinds,
         evictor: Evictor,
         budgets: DisruptionBudgets,
         config: AutoscalerConfig | None = None,

@@ -14,7 +14,7 @@ from k8slab import kernels
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import NodeProviderPort
 from k8slab.application.pods_by_node import PodsByNode
-from k8slab.application.running_pods import Kinds, RunningPods
+from k8slab.application.running_pods import Kinds, PodKinds
 from k8slab.domain.columns import Codes32, Ints, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
@@ -58,7 +58,7 @@ class ClusterSnapshot:
     It is as it was at the last `catch_up`; trials leave no trace. What expendable pods request is free.
     """
 
-    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits, running: RunningPods) -> None:
+    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits, running: PodKinds) -> None:
         self._state = state
         self._running = running
         self._provider = provider

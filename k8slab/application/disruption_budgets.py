@@ -190,7 +190,7 @@ class DisruptionBudgets:
         pods = list(map(_budget_pod, names, controllers, ready.tolist(), leaving.tolist()))
         status = budget_status(self.budgets[number].spec, pods, scales, disrupted, now_ns)
         self._disrupted[number] = dict(status.disrupted_pods)
-        instants = range(now_ns, min(ready_ns[~ready].tolist(), default=NEVER))
+        instants = range(int(now_ns), min(ready_ns[~ready].tolist(), default=NEVER))
         owners = sorted({*state.pod_owner[rows].tolist()} - {-1})
         return _Counted(status, instants, owners, [*map(self._scale, owners)])
 

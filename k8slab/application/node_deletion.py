@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.application.cluster_snapshot import ClusterSnapshot
 from k8slab.application.evictor import Evictor
 from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.running_pods import RunningPods
+from k8slab.application.running_pods import PodKinds
 from k8slab.domain.columns import Ints, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
@@ -62,7 +62,7 @@ class NodeDeletion:
         provider: NodeProviderPort,
         evictor: Evictor,
         snapshot: ClusterSnapshot,
-        running: RunningPods,
+        running: PodKinds,
         times: DeletionTimes | None = None,
     ) -> None:
         self._state = state

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -28,8 +28,8 @@ BLOCKERS: Final[Mapping[int, str]] = {
 }
 
 
-class RunningPods:
-    """Rows of the pods that are bound, in the order they were, without a look at all the others.
+class PodKinds:
+    """What each pod is to somebody who wants its node empty.
 
     daemons    : int64[n] pod rows -> bool[n], daemon sets' pods
     bare_block : a pod of no workload blocks its node, as nobody would make it anew; else it moves
@@ -51,27 +51,7 @@ class RunningPods:
         self._bare_block = bare_block
         self._protected = protected
         self._expendable_below = expendable_below
-        self._rows: Ints = np.flatnonzero(state.pod_node >= 0)
-        self._bound: list[Ints] = []
-        self._left = False
         self._kind: Kinds = np.zeros(0, dtype=np.int8)
-
-    def heed(self, done: Record) -> None:
-        """Take note of what was done to the state."""
-        self._bound.append(done.pod[done.verb == VERBS.index("BOUND")])
-        self._left = self._left or VERBS.index("UNBOUND") in done.verb
-
-    def rows(self) -> Ints:
-        """int64[]"""
-        rows: Ints = np.concatenate([self._rows, *self._bound])
-        rows = rows[self._state.pod_node[rows] >= 0]
-        if self._left and self._bound and len(rows):
-            # One that left and was bound again stands twice: where it was bound last counts.
-            _, last = np.unique(rows[::-1], return_index=True)
-            rows = rows[np.sort(len(rows) - 1 - last)]
-        self._rows, self._left = rows, False
-        self._bound.clear()
-        return self._rows
 
     def judged(self) -> Kinds:
         """int8[P]: what each pod is while it isn't leaving; not to be written."""
@@ -134,6 +114,33 @@ class RunningPods:
         kind[unsafe] = UNSAFE
         kind[self._daemons(rows) | of_nodes(pods.specs) | self.expendable(rows)] = STAYS
         return kind
+
+
+class RunningPods(PodKinds):
+    """With the rows of the pods that are bound, in the order they were, without a look at all the others."""
+
+    def __init__(self, state: ClusterStatePort, daemons: Callable[[Ints], npt.NDArray[np.bool_]], **rules: Any) -> None:
+        super().__init__(state, daemons, **rules)
+        self._rows: Ints = np.flatnonzero(state.pod_node >= 0)
+        self._bound: list[Ints] = []
+        self._left = False
+
+    def heed(self, done: Record) -> None:
+        """Take note of what was done to the state."""
+        self._bound.append(done.pod[done.verb == VERBS.index("BOUND")])
+        self._left = self._left or VERBS.index("UNBOUND") in done.verb
+
+    def rows(self) -> Ints:
+        """int64[]"""
+        rows: Ints = np.concatenate([self._rows, *self._bound])
+        rows = rows[self._state.pod_node[rows] >= 0]
+        if self._left and self._bound and len(rows):
+            # One that left and was bound again stands twice: where it was bound last counts.
+            _, last = np.unique(rows[::-1], return_index=True)
+            rows = rows[np.sort(len(rows) - 1 - last)]
+        self._rows, self._left = rows, False
+        self._bound.clear()
+        return self._rows
 
 
 def of_nodes(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:

@@ -15,7 +15,7 @@ from k8slab.application.cluster_snapshot import ClusterSnapshot, Kept
 from k8slab.application.disruption_budgets import DisruptionBudgets
 from k8slab.application.fits import Fits
 from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.application.running_pods import MOVES, STAYS, Kinds, RunningPods
+from k8slab.application.running_pods import MOVES, STAYS, Kinds, PodKinds
 from k8slab.domain.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
     DeletionBudget,
@@ -72,7 +72,7 @@ class ScaleDown:
         fits: Fits,
         snapshot: ClusterSnapshot,
         policy: Policy,
-        running: RunningPods,
+        running: PodKinds,
         budgets: DisruptionBudgets,
         rules: ScaleDownRules,
         gone: Callable[[], list[int]],

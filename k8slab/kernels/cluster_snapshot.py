@@ -17,7 +17,7 @@ Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 # A node's condition.
 ABSENT, OPEN, CORDONED, UNREADY = range(4)
-# What a pod is to a node that should go; other kinds hold it.
+# What a pod is to a node that should go, as application.running_pods has it; other kinds hold it.
 MOVES, STAYS = 0, 1
 
 

@@ -75,7 +75,7 @@ class Kubelets:
     ) -> None:
         """Call this when containers start.
 
-        foresee : of the same, for pods that no workload owns and that have yet to start: what the watcher would make
+        foresee : of the same, for pods that have yet to start (a workload's may be left out): what it would make
                   happen to them, so long after their start whenever that is; it changes nothing. The watcher may not
                   hear of those of which it foresaw nothing. Without it nobody can look ahead over starts
         """

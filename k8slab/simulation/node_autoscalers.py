@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.application.cluster_autoscaler import AutoscalerConfig
 from k8slab.application.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
-from k8slab.application.running_pods import RunningPods
+from k8slab.application.running_pods import PodKinds
 from k8slab.application.scale_down import ScaleDownRules
 from k8slab.application.scale_up import ScaleUpLimits
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
@@ -159,7 +159,7 @@ class ClusterAutoscaler:
         groups: Any = self.groups
         cloud = Cloud(world, groups)
         evictor, budgets = evicting(world)
-        running = RunningPods(
+        running = PodKinds(
             world.state, lambda rows: daemon_pods(world, rows), bare_block=not self.evict_bare_pods,
             protected=budgets.protects, expendable_below=self.expendable_pods_priority_cutoff,
         )  # fmt: skip

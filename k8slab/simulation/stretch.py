@@ -50,7 +50,7 @@ class PlayerPort(Protocol):
 
         Within an instant first nodes join, then the pods end whose time is over, by row, then others come, then the
         scheduler tries: who came, and if some ended or joined, all who wait. An instant in which a pod is refused that
-        may not wait, or bound that may not go, or bound to a node that is down, isn't lived
+        may not wait, or bound that may not go, or bound to a node of `rules.down`, isn't lived
         through, and nothing after it. `kind`, `ends.node` and `joins.node` of the course are filled by the player.
 
         The caller plays all of it into the state, and then calls `settle`.

@@ -126,7 +126,7 @@ class CandidateFinder:
 
     def find(self, now_ns: int, among: Ints | None = None) -> Candidates:
         """All of them by row, or those among some nodes in their order; fills `blocked` and `changes_ns`, when that may
-        become otherwise by time alone."""
+        become otherwise by time alone, for the nodes that it looked at."""
         self._counted, self.blocked = None, {}
         # Also those that take no pods, as they were cordoned or aren't ready: upstream asks for neither.
         able = self._managed() & ~self._marked()

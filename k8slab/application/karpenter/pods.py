@@ -15,7 +15,7 @@ from k8slab.application.running_pods import (
     STAYS,
     UNSAFE,
     Kinds,
-    RunningPods,
+    PodKinds,
     _controlled,
     _labelled,
     of_nodes,
@@ -45,8 +45,8 @@ class Burden(NamedTuple):
     is_held: npt.NDArray[np.bool_]
 
 
-class DisruptedPods(RunningPods):
-    """RunningPods by Karpenter's rules: pods on local disks and system pods move like all others.
+class DisruptedPods(PodKinds):
+    """PodKinds by Karpenter's rules: pods on local disks and system pods move like all others.
 
     numbered : int64[n] pod rows -> bool[n], stateful sets' pods
     """
