@@ -334,7 +334,7 @@ def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgot
     a, b, c = work.add_to(state).tolist()
     like = NodeTemplate("big", np.array([2000, 1000, 5]), np.zeros(3, dtype=np.int64))
     small, there = NodeTemplate("small", np.array([100, 10, 5]), np.zeros(3, dtype=np.int64)), state.node_count
-    joins = Joins(np.array([3, 5, 9]), np.arange(there, there + 3), np.full(3, -1), NO_JOINS.allowed)
+    joins = Joins(np.array([3, 5, 9]), np.arange(there, there + 3), np.arange(3), np.full(3, -1), NO_JOINS.allowed)
     come = course([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(joins=joins)
     told = player.live(come, [small, like, like])
     assert told is not None

@@ -130,10 +130,10 @@ class ClusterAutoscaler:
         return tick_ns if deletion_ns is None else min(tick_ns, deletion_ns)
 
     def rounds(self, now_ns: int) -> Rounds | None:
-        """Its next scans, if all that could make it act is a pod that waits or, where it can't tell later which nodes
-        nobody needed, one that grows idle."""
+        """Its next scans, if all that could make it act is a pod that no upcoming node has room for or, where it can't
+        tell later which nodes nobody needed, any that waits or a node that grows idle."""
         # The pods of a node that is being emptied may ask for another.
-        if self._halted or len(self._waiting()) or self._deletion.in_progress()[1]:
+        if self._halted or self._deletion.in_progress()[1]:
             return None
         next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
         ends = (
@@ -142,12 +142,15 @@ class ClusterAutoscaler:
         )  # fmt: skip
         self._catch_up()
         self._looks_later = self._down.may_look_later
+        waiting = self._waiting()
+        if len(waiting) and not (self._looks_later and self._up.all_await_upcoming(waiting)):
+            return None
         if self._looks_later:
             before_ns, kept_ns = min(ends), max(next_ns, self._no_down_before_ns)
             if kept_ns < before_ns:
                 due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
                 before_ns = min(before_ns, max(kept_ns, due_ns))
-            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared)
+            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared, upcoming=self._up.upcoming())
         idle = self._down.idle_at_most(self._up.sizes()) if self._is_as_seen else None
         if idle is None:
             return None

@@ -75,8 +75,12 @@ class Fits:
 
     def class_of(self, pod_rows: Ints) -> Codes32:
         """int32[n]: the classes of these pods."""
+        return np.asarray(self.classes()[pod_rows])
+
+    def classes(self) -> Codes32:
+        """int32[>= P]: of all pods that have a row."""
         self.sync()
-        return np.asarray(self._class_of[pod_rows])
+        return self._class_of
 
     def any_relational(self, classes: Codes32) -> bool:
         """Whether one of these is `relational`."""

@@ -22,6 +22,7 @@ from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.columns import Codes32, Ints
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.kernels.course_columns import Upcoming
 from k8slab.policies.policy import Policy
 from k8slab.policies.trying import fill_by_policy, pack_by_policy
 
@@ -109,8 +110,7 @@ class ScaleUp:
         if not len(pod_rows):
             return _NO_PLAN
         pods, promised = self._without_promised(pod_rows)
-        # As int32 the lowest priority has no negative.
-        pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
+        pods = self._in_turn(pods)
         nodes = self._room_anyway(pods, self._fits.class_of(pods), promised)
         nowhere = nodes < 0
         there = (nodes < self._state.node_count) ^ nowhere
@@ -125,6 +125,23 @@ class ScaleUp:
         return self._best(left, self._fits.class_of(left), kept, now_ns, unready)
 
     # -- who needs new nodes ------------------------------------------------------------
+
+    def upcoming(self) -> Upcoming:
+        """The nodes that were asked for, and who may use them."""
+        fits = self._fits
+        return Upcoming(self._provider.upcoming(), self._rooms, fits.classes(), fits.request, fits.on_template)
+
+    def all_await_upcoming(self, pod_rows: Ints) -> bool:
+        """Whether a plan for these would be empty: all have room on upcoming nodes, and none on one that is there."""
+        if not np.count_nonzero(self._provider.upcoming()) or max(self._state.pod_nominated[pod_rows].tolist()) >= 0:
+            return False
+        pods = self._in_turn(pod_rows)
+        nodes: list[int] = self._room_anyway(pods, self._fits.class_of(pods), NOTHING_KEPT).tolist()
+        return min(nodes) >= self._state.node_count
+
+    def _in_turn(self, pods: Ints) -> Ints:
+        # As int32 the lowest priority has no negative.
+        return pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
 
     def _without_promised(self, pods: Ints) -> tuple[Ints, Kept]:
         """The others, and those that others make room for now: each comes to the node that it was promised."""

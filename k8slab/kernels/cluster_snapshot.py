@@ -183,7 +183,7 @@ def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begin
 
 
 @borrowing_kernel
-def _fits(request, free):
+def has_room(request, free):
     """Whether a pod has room; of what it doesn't ask for a node may be over-full."""
     room = True
     for r in range(request.shape[0]):
@@ -214,7 +214,7 @@ def look_again(nodes, condition, snapshot):
         node = nodes[k]
         snapshot.is_open[node] = condition[node] == OPEN
         for c in range(snapshot.first.shape[0] if snapshot.is_open[node] else 0):
-            fits = node < snapshot.first[c] and _fits(snapshot.request[c], snapshot.free[node])
+            fits = node < snapshot.first[c] and has_room(snapshot.request[c], snapshot.free[node])
             if fits and snapshot.allowed[c, node]:
                 snapshot.first[c] = node
 
@@ -232,7 +232,7 @@ def _put(node, free, snapshot):
 def _first_room(c, start, snapshot):
     """The first node from `start` on with room for the class; the number of nodes if none has."""
     node, is_open, allowed, request = start, snapshot.is_open, snapshot.allowed[c], snapshot.request[c]
-    while node < is_open.shape[0] and not (is_open[node] and allowed[node] and _fits(request, snapshot.free[node])):
+    while node < is_open.shape[0] and not (is_open[node] and allowed[node] and has_room(request, snapshot.free[node])):
         node += 1
     return node
 
@@ -274,7 +274,7 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
             charge(request[c], snapshot.free[node], 1)
         else:
             while node < nodes + coming.shape[0] and not (
-                on_template[c, coming[node - nodes]] and _fits(request[c], new[node - nodes])
+                on_template[c, coming[node - nodes]] and has_room(request[c], new[node - nodes])
             ):
                 node += 1
             start[c] = node

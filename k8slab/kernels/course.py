@@ -11,6 +11,7 @@ import numpy as np
 
 from k8slab.kernels._jit import borrowing_kernel, kernel
 from k8slab.kernels.churn import best_node, charge, draw_for, points_of, rescore_one, scratch_for
+from k8slab.kernels.cluster_snapshot import has_room
 from k8slab.kernels.course_columns import ADDED, BOUND, ENDED, JOINED
 from k8slab.kernels.timers import pop, rise
 
@@ -20,6 +21,8 @@ MAX = np.int64(2**63 - 1)
 # idle, the next look of Rounds.
 TOLD, PAST_ENDS, CAME, TIMERS, FREED, BATCH, WAITS, SEQUENCE, TRIES, REFUSED, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
 IDLE, LOOK_NS, COUNTERS = 11, 12, 13
+# Where more wait, whoever looks around does it himself: he tries nodes once a class, not once a pod.
+FEW = 256
 
 
 class Desk(NamedTuple):
@@ -33,6 +36,7 @@ class Desk(NamedTuple):
     refused : int64[n + W]     places of those that were refused in it
     freed   : int64[D + n + W + J] nodes where pods ended in it, or that came
     node, kind : int64[K]      of the rows told, by the table's numbers
+    free    : int64[R]         of an upcoming node that is being filled
     """
 
     counts: np.ndarray
@@ -44,6 +48,7 @@ class Desk(NamedTuple):
     freed: np.ndarray
     node: np.ndarray
     kind: np.ndarray
+    free: np.ndarray
 
 
 # -- the queue -----------------------------------------------------------------------
@@ -118,11 +123,47 @@ def _is_idle(board, node, row, rounds):
 
 
 @borrowing_kernel
-def _looked_until(limit_ns, rounds, count):
+def _fill_upcoming(group, upcoming, rows, batch, count, free):
+    """An empty node takes all it can of the first `count` of a batch, in turn; gives how many are left, at its head."""
+    for r in range(free.shape[0]):
+        free[r] = upcoming.room[group, r]
+    left = 0
+    for i in range(count):
+        kind = upcoming.kind[rows[batch[i]]]
+        if upcoming.allowed[kind, group] and has_room(upcoming.request[kind], free):
+            for r in range(free.shape[0]):
+                free[r] -= upcoming.request[kind, r]
+        else:
+            batch[left] = batch[i]
+            left += 1
+    return left
+
+
+@borrowing_kernel
+def _some_need_nodes(course, desk, line):
+    """Whether one who waits may have no room on upcoming nodes. Node by node is the same first fit as pod by pod."""
+    upcoming, left = course.rounds.upcoming, desk.counts[WAITS]
+    if left == 0 or left > FEW:
+        return left > 0
+    for i in range(left):
+        desk.batch[i], desk.window[line[i]] = line[i], -1
+    _in_turn(desk.batch, left, desk.window, course.pods)
+    for group in range(upcoming.nodes.shape[0]):
+        nodes = upcoming.nodes[group]
+        for k in range(desk.counts[NODES]):
+            nodes -= course.joins.group[k] == group
+        for _ in range(min(nodes, left)):
+            left = _fill_upcoming(group, upcoming, course.pods.row, desk.batch, left, desk.free)
+    return left > 0
+
+
+@borrowing_kernel
+def _looked_until(limit_ns, course, desk, line):
     """The next look up to this instant that isn't for nothing, MAX if there is none; those before are past."""
+    rounds, count = course.rounds, desk.counts
     if rounds.every_ns == 0 or count[LOOK_NS] > limit_ns:
         return MAX
-    if count[WAITS] > 0 or count[IDLE] > 0:
+    if count[IDLE] > 0 or _some_need_nodes(course, desk, line):
         return count[LOOK_NS]
     ahead_ns = limit_ns - count[LOOK_NS]
     count[LOOK_NS] += (ahead_ns + rounds.every_ns - 1) // rounds.every_ns * rounds.every_ns
@@ -338,6 +379,7 @@ def _desk_for(course, told):
         np.empty(course.ends.row.shape[0] + everybody + course.joins.row.shape[0], dtype=np.int64),
         np.empty(told.pod.shape[0], dtype=np.int64),
         np.empty(told.pod.shape[0], dtype=np.int64),
+        np.empty(course.rounds.upcoming.room.shape[1], dtype=np.int64),
     )
 
 
@@ -367,7 +409,7 @@ def live(course, board, rows, draws, told, line, refused_ns, refused):
     while True:
         now_ns = _due_ns(course, desk)
         stop_ns = min(min(course.before_ns, late_ns), _batch_ns(course.rounds.batches, count[WAITS]))
-        stop_ns = min(stop_ns, _looked_until(min(now_ns, stop_ns), course.rounds, count))
+        stop_ns = min(stop_ns, _looked_until(min(now_ns, stop_ns), course, desk, line))
         if now_ns >= stop_ns:
             return _outcome(stop_ns, count)
         first_told, nodes = count[TOLD], count[NODES]

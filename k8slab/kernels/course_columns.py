@@ -49,18 +49,20 @@ class Joins(NamedTuple):
     """Empty nodes that come, by time; nobody is put there before.
 
     at_ns, row : int64[J]    the state's row that each will have, ascending
+    group      : int64[J]    see Upcoming
     node       : int64[J]    filled by the player, as is
     allowed    : bool[J, C]  may a class use it
     """
 
     at_ns: Ints
     row: Ints
+    group: Ints
     node: Ints
     allowed: Mask
 
 
 _NONE: Final = np.zeros(0, dtype=np.int64)
-NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bool_))
+NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bool_))
 
 
 class Rules(NamedTuple):
@@ -99,8 +101,31 @@ class Batches(NamedTuple):
 NO_BATCHES: Final = Batches(0, 0, 0, _NONE)
 
 
+class Upcoming(NamedTuple):
+    """Nodes that were asked for and haven't joined, of G groups; pods are of the K classes of whoever asked.
+
+    nodes   : int64[G]
+    room    : int64[G, R]   of an empty one
+    kind    : int32[>= P]   by the state's row
+    request : int64[K, R]
+    allowed : bool[K, G]
+    """
+
+    nodes: Ints
+    room: Ints
+    kind: npt.NDArray[np.int32]
+    request: Ints
+    allowed: Mask
+
+
+NONE_UPCOMING: Final = Upcoming(
+    _NONE, _NONE.reshape(0, 0), _NONE.astype(np.int32), _NONE.reshape(0, 0), NO_JOINS.allowed
+)
+
+
 class Rounds(NamedTuple):
-    """A loop that looks around every so often, and finds nothing to do while nobody waits and no node grows idle.
+    """A loop that looks around every so often, and finds nothing to do while no node grows idle and all who wait have
+    room on `upcoming` nodes, by first fit.
 
     next_ns, every_ns : when it looks. A course ends before a look that isn't for nothing. Where none ever is, every_ns
                         is 0 and next_ns when it is due, as things are
@@ -117,6 +142,7 @@ class Rounds(NamedTuple):
     most: npt.NDArray[np.float64]
     shared: Ints
     batches: Batches = NO_BATCHES
+    upcoming: Upcoming = NONE_UPCOMING
 
 
 NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _NONE)

@@ -257,7 +257,7 @@ class Player:
         places = table.place[joins.row]
         if len(table.board.liked):
             table.board.liked[places] = [liked for _, liked in known]
-        return Joins(joins.at_ns, joins.row, places, np.array([allowed for allowed, _ in known]))
+        return Joins(joins.at_ns, joins.row, joins.group, places, np.array([allowed for allowed, _ in known]))
 
     def _verdict(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
         """bool[C], int64[C]: what classes think of an empty node of a template; None if that can't be told of it."""

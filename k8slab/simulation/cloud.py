@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -38,6 +38,14 @@ class Lease:
     ended_ns: int = NEVER
     node_row: int = -1
     end: str = ""
+
+
+class Joining(NamedTuple):
+    """A node that will join."""
+
+    at_ns: int
+    group: int
+    template: NodeTemplate
 
 
 class _Dice:
@@ -180,19 +188,19 @@ class Cloud:
 
     # -- for whoever lives through many instants at once -------------------------------------
 
-    def ahead(self, before_ns: int) -> tuple[list[tuple[int, NodeTemplate]], int]:
+    def ahead(self, before_ns: int) -> tuple[list[Joining], int]:
         """When the next nodes join, one an instant, and of which template; and the instant before which that is all."""
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
         if self._world.on_join or self._has_daemons:
             # Others have something to do when a node joins.
             return [], self._booting[0][0]
-        found: list[tuple[int, NodeTemplate]] = []
+        found: list[Joining] = []
         for at_ns, _, lease in sorted(one for one in self._booting if one[0] < before_ns):
             template = self.groups[lease.group].template
             if self._has_devices[lease.group] or (found and found[-1][0] == at_ns):
                 return [one for one in found if one[0] < at_ns], at_ns
-            found.append((at_ns, template))
+            found.append(Joining(at_ns, lease.group, template))
         return found, before_ns
 
     def join_ahead(self, count: int) -> None:

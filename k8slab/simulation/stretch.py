@@ -30,7 +30,7 @@ from k8slab.kernels.course_columns import (
     Rounds,
 )
 from k8slab.simulation.arriving import Arrivals
-from k8slab.simulation.cloud import Cloud
+from k8slab.simulation.cloud import Cloud, Joining
 from k8slab.simulation.kubelets import Kubelets
 from k8slab.state import VERBS, ClusterState
 
@@ -122,14 +122,14 @@ class Stretch:
         if len(at) and at.item(-1) >= before_ns:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
-        joining = [one for one in joining if one[0] < before_ns]
+        joining = [one for one in joining if one.at_ns < before_ns]
         if len(rows) or len(ends.row) or joining:
             pods, scheduler = self._pods(rows, some_may_wait), self._scheduler
             course = Course(
                 before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
                 scheduler.rules(self._down_or(heeded)), self._as_columns(joining), rounds or NO_ROUNDS,
             )  # fmt: skip
-            stop_ns = self._live(course, [template for _, template in joining])
+            stop_ns = self._live(course, [one.template for one in joining])
         for one in beside:
             one.go_back(stop_ns)
         # Nothing, if the first instant is for the loops themselves.
@@ -150,7 +150,7 @@ class Stretch:
             return np.zeros(len(rows), dtype=np.bool_)
         return asked_units(self._state.schema.names, self._state.pod_request[rows]) > 0
 
-    def _joins(self, before_ns: int, may_join: bool) -> tuple[list[tuple[int, NodeTemplate]], int]:
+    def _joins(self, before_ns: int, may_join: bool) -> tuple[list[Joining], int]:
         """Which nodes join, and the instant before which they do."""
         if self._cloud is None:
             return [], before_ns
@@ -167,11 +167,12 @@ class Stretch:
             nodes[[*heeded]] = True
         return nodes
 
-    def _as_columns(self, joining: Sequence[tuple[int, NodeTemplate]]) -> Joins:
+    def _as_columns(self, joining: Sequence[Joining]) -> Joins:
         if not joining:
             return NO_JOINS
         new = np.arange(self._state.node_count, self._state.node_count + len(joining))
-        return Joins(np.array([at_ns for at_ns, _ in joining]), new, new, NO_JOINS.allowed)
+        at_ns, groups, _ = zip(*joining, strict=True)
+        return Joins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
 
     def _ordinary(self, rows: Ints, lasting: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: a pod that ends in the instant it is bound is nothing for here, nor is one that takes devices."""
