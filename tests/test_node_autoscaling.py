@@ -744,6 +744,18 @@ def test_nodes_that_fail_and_nodes_that_come_live_together():
     assert run.frames.node_groups["nodes"].max() <= 12
 
 
+def test_it_halts_at_the_next_scan_also_while_pods_come_and_go():
+    groups = [NodeGroup(name="web", instance_type=FOUR, initial=8, min_size=8)]
+    dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(4, 8)])
+    shapes = k8slab.Workload.from_frame({"pod": ["a"], "cpu": ["10m"], "memory": ["1Mi"]})
+    run = k8slab.Simulation(
+        cluster_of(groups), PodStream("batch", shapes, Poisson("1s"), Exponential("5s")), faults=[dark],
+        autoscalers=[ClusterAutoscaler(groups=groups, scan_interval="30s")], health=Health(node_eviction_rate=0),
+    ).run("10m")  # fmt: skip
+    assert run.frames.health["time_ns"].max() == 350 * S
+    assert steps(run, "action", "time_ns") == [("halt", 360 * S)]
+
+
 def test_after_a_halt_nodes_must_be_unneeded_anew():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=8)]
     dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(5)])

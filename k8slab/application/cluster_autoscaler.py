@@ -141,6 +141,9 @@ class ClusterAutoscaler:
             next_ns + _ROUNDS_AHEAD * every_ns,
         )  # fmt: skip
         self._catch_up()
+        counts = self._snapshot.counts()
+        if self._too_many(counts.unready, counts.there):
+            return None
         self._looks_later = self._down.may_look_later
         waiting = self._waiting()
         if len(waiting) and not (self._looks_later and self._up.all_await_upcoming(waiting)):
