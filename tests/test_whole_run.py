@@ -85,14 +85,18 @@ def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("k8slab.simulation.engine.Player", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._count(*asked).status)
     patch.setattr(NodeLifecycleController, "_is_as_passed", lambda _: False)
+    patch.setattr(NodeLifecycleController, "heeds_node", lambda *_: True)
     patch.setattr(Heartbeats, "go_unnoticed", lambda *_: False)
 
 
 def told(simulation: Simulation) -> dict[str, list[str]]:
     """The journal row by row, and the rows of all tables."""
-    world = simulation.run("1h", progress=False)._world
+    run = simulation.run("1h", progress=False)
+    world = run._world
     world.state.check()
     tables = {"journal": world.state.journal.columns(), **{name: world.sink.columns(name) for name in TABLES}}
+    # They are written down when they are drawn, and put in order for the frame.
+    tables["faults"] = dict(run.frames.faults.items())
     return {
         name: [*map(repr, zip(*(column.tolist() for column in columns.values()), strict=True))]
         for name, columns in tables.items()

@@ -122,9 +122,10 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
 
 
 def _lived_through(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
-    """Faults of nodes were drawn ahead: those whose node was taken away by then never were."""
+    """Faults of nodes come first. They were drawn ahead: those whose node was taken away by then never were."""
     until = np.append(until_ns, NEVER)[faults["node_row"]]
-    lived = faults["start_ns"] < until
+    order = np.argsort(faults["pod_row"] >= 0, kind="stable")
+    lived = order[(faults["start_ns"] < until)[order]]
     cut = {**faults, "end_ns": np.minimum(faults["end_ns"], until)}
     return {name: column[lived] for name, column in cut.items()}
 

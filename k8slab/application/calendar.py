@@ -9,6 +9,7 @@ from itertools import repeat
 from typing import Any, Final, Protocol, runtime_checkable
 
 from k8slab.domain.columns import NEVER
+from k8slab.domain.node_template import NodeTemplate
 from k8slab.domain.ports import ClockPort, ControllerPort
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.kernels.course_columns import Rounds
@@ -95,14 +96,14 @@ class LeaperPort(Protocol):
         beside: Collection[FarSighted],
         *,
         some_may_wait: bool,
-        nodes_may_join: bool,
+        may_join: Callable[[NodeTemplate], bool],
         heeded: Collection[int],
         rounds: Rounds | None,
     ) -> bool:
         """Live through all that they do before this instant, and these look ahead beside them.
 
         some_may_wait  : whether an instant in which a pod finds no node may be one of them
-        nodes_may_join : whether one in which a node joins may be
+        may_join       : whether one in which such a node joins may be
         heeded         : none may in which a pod is bound to one of these nodes
         rounds         : of somebody who looks around, up to the first of them that isn't for nothing; None for nobody
 
@@ -120,7 +121,8 @@ class Calendar:
     A controller that has `heeds_pods = False` promises not to be woken by pods that come,
     are bound and succeed; if all do, a leaper may live through long stretches of that. One that
     has `heeds_waiting = True` beside is woken by pods that find no node, one that has `heeds_pods_on` by those
-    that are bound to these nodes; where all have `heeds_nodes = False`, nobody is woken by nodes that join.
+    that are bound to these nodes; where all have `heeds_nodes = False`, nobody is woken by nodes that join, but by
+    those of whose labels and taints a `heeds_node` says so.
     """
 
     leaper: LeaperPort | None = None
@@ -138,6 +140,7 @@ class Calendar:
         # The first of those that have rounds: whether one has takes long to ask.
         self._patient: Patient | None = None
         self._heeding_some: list[Any] = []
+        self._heeds_node: list[Callable[..., bool]] = []
         for controller in controllers:
             self.add(controller)
 
@@ -174,6 +177,7 @@ class Calendar:
     def _sort_out(self) -> None:
         self._patient = next((one for one in self._controllers if isinstance(one, Patient)), None)
         self._heeding_some = [one for one in self._controllers if hasattr(one, "heeds_pods_on")]
+        self._heeds_node = [one.heeds_node for one in self._controllers if hasattr(one, "heeds_node")]
 
     def next_ns(self) -> int:
         """When a controller is due next, NEVER if none is."""
@@ -233,7 +237,7 @@ class Calendar:
                     before_ns = its_ns
         if before_ns <= at_ns or _any_heeds("heeds_pods", others, default=True):
             return False
-        nodes_may_join = not _any_heeds("heeds_nodes", others, default=True)
+        may_join = (lambda _: False) if _any_heeds("heeds_nodes", others, default=True) else self._is_unheeded
         # One whose turn comes after somebody else's needn't be asked, unless pods that wait would wake it.
         in_time = own_ns < before_ns or getattr(patient, "heeds_waiting", False)
         rounds = patient.rounds(self._clock.now()) if patient is not None and in_time else None
@@ -247,13 +251,16 @@ class Calendar:
             return False
         with self._lock:
             leapt = leaper.leap(
-                min(before_ns, own_ns), self._far_sighted, nodes_may_join=nodes_may_join, rounds=rounds,
+                min(before_ns, own_ns), self._far_sighted, may_join=may_join, rounds=rounds,
                 some_may_wait=not _any_heeds("heeds_waiting", others, default=False),
                 heeded=[row for one in self._heeding_some for row in one.heeds_pods_on],
             )  # fmt: skip
         if patient is not None and rounds is not None and leapt:
             patient.skip_rounds(self._clock.now())
         return leapt
+
+    def _is_unheeded(self, node: NodeTemplate) -> bool:
+        return not any(heeds(node.labels, node.taints) for heeds in self._heeds_node)
 
     def _round(self, now_ns: int) -> list[ControllerPort]:
         """Run each that is due when its turn comes; gives those."""

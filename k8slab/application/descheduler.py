@@ -83,6 +83,7 @@ class Descheduler:
     name = "descheduler"
     rank: int = Rank.HEALING
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(
         self,

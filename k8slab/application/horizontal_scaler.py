@@ -86,6 +86,7 @@ class HorizontalScaler:
     name = "horizontal-autoscaler"
     rank: int = Rank.AUTOSCALING
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(
         self,

@@ -34,6 +34,7 @@ class NodeHealthMonitor:
     name = "node-health"
     rank: int = Rank.HEALTH
     heeds_pods = False
+    heeds_nodes = False
     # Where several decide: what it holds of nodes is for whoever hears them, what it makes of that for all.
     VERBS: Final = ("judge",)
     MEMORY: Final = ("_before", "_since")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 import numpy as np
@@ -26,6 +26,7 @@ from k8slab.domain.node_lifecycle.zones import (
     DisruptionStep,
     EvictionRates,
     ZoneDisruption,
+    ZoneState,
     disrupt,
     zone_key,
 )
@@ -58,6 +59,7 @@ class NodeLifecycleController:
     name = "node-lifecycle"
     rank: int = Rank.NODE_LIFECYCLE
     heeds_pods = False
+    heeds_nodes = False
     # Where several decide: its turns, and what it has in mind between them.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
@@ -115,6 +117,12 @@ class NodeLifecycleController:
         """The nodes that let pods stay for a while only."""
         return self._evicting.keys()
 
+    def heeds_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
+        """Whether a ready node that joins may concern it: a zone that is normal stays so with one more."""
+        if self._were_silent and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
+            return True
+        return bool(_no_execute(taints))
+
     # -- what others say ---------------------------------------------------------------
 
     def changed(self, node_row: int, now_ns: int) -> None:
@@ -147,7 +155,7 @@ class NodeLifecycleController:
         done = self._state.record(self._seen)
         for row in self._concerned(done):
             self._watch(row, now_ns)
-        if self._were_silent and _came_or_went(done) and not self._is_as_passed():
+        if self._were_silent and self._may_tip_zones(done) and not self._is_as_passed():
             self._pass_soon(now_ns)
         if self._pass_ns is not None and self._pass_ns <= now_ns:
             self._pass_ns = None
@@ -195,6 +203,14 @@ class NodeLifecycleController:
     def _there(self, rows: np.ndarray) -> list[int]:
         found: list[int] = (rows & self._state.node_alive).nonzero()[0].tolist()
         return found
+
+    def _may_tip_zones(self, done: Record) -> bool:
+        """Whether nodes went, or came that may make a difference to their zone."""
+        verbs = done.verb.tobytes()
+        came = done.node[done.verb == _ADDED].tolist() if _ADDED in verbs else ()
+        return _REMOVED in verbs or any(
+            self._ready(row) != "True" or self.heeds_node(self._state.node_labels(row), ()) for row in came
+        )
 
     def _is_as_passed(self) -> bool:
         """Whether a pass would find the same nodes silent as the last, and all zones as they were."""
@@ -290,7 +306,7 @@ class NodeLifecycleController:
         version = self._state.version
         if version > self._seen:
             done = self._state.record(max(self._seen, self._passed))
-            if (self._were_silent and _came_or_went(done)) or self._concerned(done):
+            if (self._were_silent and self._may_tip_zones(done)) or self._concerned(done):
                 return True
         self._passed = version
         return False
@@ -371,8 +387,3 @@ class NodeLifecycleController:
 
 def _no_execute(taints: Taints) -> Taints:
     return tuple(taint for taint in taints if taint.effect == "NoExecute")
-
-
-def _came_or_went(done: Record) -> bool:
-    verbs = done.verb.tobytes()
-    return _ADDED in verbs or _REMOVED in verbs

@@ -43,6 +43,7 @@ class ThresholdScaler:
 
     rank: int = Rank.AUTOSCALING
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(
         self,

@@ -87,6 +87,7 @@ class VerticalAutoscaler:
     name = "vertical-autoscaler"
     rank: int = Rank.AUTOSCALING
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(
         self,

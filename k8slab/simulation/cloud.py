@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -188,26 +189,33 @@ class Cloud:
 
     # -- for whoever lives through many instants at once -------------------------------------
 
-    def ahead(self, before_ns: int) -> tuple[list[Joining], int]:
-        """When the next nodes join, one an instant, and of which template; and the instant before which that is all."""
+    def ahead(self, before_ns: int, may_join: Callable[[NodeTemplate], bool]) -> tuple[list[Joining], int]:
+        """The next nodes, and an instant: before it no others join, no two at once, and nothing comes of it."""
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
-        if self._world.on_join or self._has_daemons:
-            # Others have something to do when a node joins.
-            return [], self._booting[0][0]
         found: list[Joining] = []
+        made, row = [*self._made], self._state.node_count
         for at_ns, _, lease in sorted(one for one in self._booting if one[0] < before_ns):
             template = self.groups[lease.group].template
-            if self._has_devices[lease.group] or (found and found[-1][0] == at_ns):
-                return [one for one in found if one[0] < at_ns], at_ns
+            odd = self._has_daemons or self._has_devices[lease.group] or (found and found[-1].at_ns == at_ns)
+            if at_ns >= before_ns or odd or not may_join(template):
+                return found, min(before_ns, at_ns)
+            if self._world.on_join:
+                name = self._new_name(lease.group, made)
+                node = row + len(found), name, {**template.labels, HOSTNAME: name}, at_ns
+                before_ns = min(before_ns, *(watcher.foresee(*node) for watcher in self._world.on_join))
             found.append(Joining(at_ns, lease.group, template))
         return found, before_ns
 
     def join_ahead(self, count: int) -> None:
         """The next so many get their rows; somebody else tells the state that they are there."""
-        leases = [heapq.heappop(self._booting) for _ in range(count)]
-        if leases:
-            self._add([lease for _, _, lease in leases], [at_ns for at_ns, _, _ in leases], there=False)
+        if not count:
+            return
+        instants, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
+        rows = self._add([*leases], [*instants], there=False)
+        for watcher in self._world.on_join:
+            for k, at_ns in enumerate(instants):
+                watcher.joined(rows[k : k + 1], at_ns)
 
     # -- the loop ----------------------------------------------------------------------------
 
@@ -221,13 +229,13 @@ class Cloud:
         for group in sorted({lease.group for lease in joining}):
             leases = [lease for lease in joining if lease.group == group]
             rows = self._add(leases, [now_ns] * len(leases), there=True)
-            for told in self._world.on_join:
-                told(rows, now_ns)
+            for watcher in self._world.on_join:
+                watcher.joined(rows, now_ns)
 
     def _add(self, leases: list[Lease], at_ns: list[int], *, there: bool) -> Ints:
         """Nodes join at these instants; gives their rows. there : the state is told of it here"""
         numbers = [lease.group for lease in leases]
-        names = [self._new_name(number) for number in numbers]
+        names = [self._new_name(number, self._made) for number in numbers]
         allocatable, taints, labels = self._described(tuple(numbers))
         rows = self._state.add_nodes(
             Names(names), allocatable, taints=taints, labels={**labels, HOSTNAME: Codes.of(names)}, there=there
@@ -253,10 +261,11 @@ class Cloud:
         allocatable = np.stack([template.allocatable for template in templates], axis=1)
         return allocatable, Codes.of([template.taints for template in templates]), labels
 
-    def _new_name(self, number: int) -> str:
+    def _new_name(self, number: int, made: list[int]) -> str:
+        """The next name of a group; it is counted in `made`."""
         while True:
-            name = f"{self.groups[number].name}-{self._made[number]}"
-            self._made[number] += 1
+            name = f"{self.groups[number].name}-{made[number]}"
+            made[number] += 1
             if self._state.node_row(name) < 0:
                 return name
 

@@ -40,6 +40,7 @@ class Drains:
     name = "drains"
     rank: int = Rank.HEALING
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(self, drains: Sequence[Drain], evictor: Evictor, state: ClusterStatePort) -> None:
         self._evictor = evictor

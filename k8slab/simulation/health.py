@@ -34,7 +34,7 @@ from k8slab.simulation.kubelets import Starts
 from k8slab.simulation.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.node_lives import NodeLives, targets_of
 from k8slab.simulation.pod_faults import ContainerFaults, CrashTimes, MostlyIdleFaults, OomTimes, PodMarks, seed_of
-from k8slab.simulation.world import World
+from k8slab.simulation.world import JoinWatcher, World
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
@@ -147,7 +147,7 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     loops.break_pods(on)
     if len(drawn.start_ns):
         world.sink.emit("faults", **truth_rows(on, drawn, world.until_ns))
-    world.on_join.append(lambda rows, now_ns: lives.join(rows, now_ns, loops.node_faults))
+    world.on_join.append(JoinWatcher(lambda rows, at_ns: lives.join(rows, at_ns, loops.node_faults), lives.foresee))
     world.parts.update(lives=lives, node_faults=loops.node_faults, evictor=loops.evictor, health=settings)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,7 @@ from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.detectors import FailureDetector
 from k8slab.simulation.fault_base import Fault
 from k8slab.simulation.fault_times import NO_FAULTS, FaultTargets, FaultTimes
+from k8slab.simulation.faults import CorrelatedFailures
 from k8slab.simulation.heartbeats import Heartbeats
 from k8slab.simulation.newcomers import Beginning, Newcomer, drawing_for
 from k8slab.simulation.node_faults import NodeFaults, truth_rows
@@ -49,6 +50,10 @@ class NodeLives:
         self.opinions = SimulatedHeartbeats(
             heartbeats.suspicions(detector, everywhere=self._everywhere), world.until_ns
         )
+        # By row: the name and instant for which a newcomer's faults were drawn ahead, and those.
+        self._foreseen: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
+        by_neighbours = any(isinstance(fault, CorrelatedFailures) for fault in faults)
+        self._is_foreseeable = not by_neighbours and heartbeats.go_unnoticed(NO_FAULTS, detector)
         targets = targets_of(world)
         self._draws = [
             drawing_for(fault, Beginning(targets, drawn.take(drawn.source == k), world.until_ns, world.streams))
@@ -82,30 +87,43 @@ class NodeLives:
 
     # -- who joins ------------------------------------------------------------------------------
 
+    def foresee(self, row: int, name: str, labels: Mapping[str, str], at_ns: int) -> int:
+        """When the first fault begins of a node that would join then; that instant where others have a say in it, or
+        the detector may doubt a sound one."""
+        if not self._is_foreseeable:
+            return at_ns
+        drawn = self._draw(row, name, at_ns, labels)
+        self._foreseen[row] = (name, at_ns), drawn
+        return drawn.start_ns.item(0) if len(drawn.start_ns) else NEVER
+
     def join(self, node_rows: Ints, now_ns: int, node_faults: NodeFaults) -> None:
         """These nodes are there from now on: draw what befalls them, and say so to who must know."""
         self._joined += [now_ns] * len(node_rows)
-        known, there = len(self._first.phase_ns) + len(self._joined), self._world.state.node_count
+        known, there = len(self._first.phase_ns) + len(self._joined), node_rows.item(-1) + 1
         assert known == there, f"{there:,} nodes are there, and {known:,} told that they joined"
-        drawn = self._draw(node_rows, now_ns)
+        parts = [self._draw(row, self._world.state.node_name(row), now_ns) for row in node_rows.tolist()]
+        drawn = parts[0] if len(parts) == 1 else _by_start(parts)
         new, struck = set(node_rows.tolist()), set(drawn.node_row.tolist())
         if len(drawn.start_ns):
             self._drawn.append(drawn)
             node_faults.add(drawn)
             self._world.sink.emit("faults", **truth_rows(self._on, drawn, self._world.until_ns))
             for row in struck:
-                self._of_row.setdefault(row, []).append(drawn.take(drawn.node_row == row))
+                self._of_row.setdefault(row, []).append(drawn.take(drawn.node_row == row) if len(struck) > 1 else drawn)
         if struck - new or not self._first.go_unnoticed(drawn, self._detector):
             self._renew(np.array(sorted(new | struck), dtype=np.int64), now_ns)
 
-    def _draw(self, node_rows: Ints, now_ns: int) -> FaultTimes:
-        state, found = self._world.state, []
-        for row in node_rows.tolist() if self._on else ():
-            node = Newcomer(row, state.node_name(row), state.node_labels(row), now_ns, partial(self._neighbours, row))
-            for k, draw in enumerate(self._draws):
-                times = draw(node)
-                if len(times.start_ns):
-                    found.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
+    def _draw(self, row: int, name: str, at_ns: int, labels: Mapping[str, str] | None = None) -> FaultTimes:
+        """What comes of a node that joins, by start. labels : of one that the state doesn't have yet"""
+        whose, drawn = self._foreseen.pop(row, (None, NO_FAULTS))
+        if whose == (name, at_ns) or not self._on:
+            return drawn
+        labels = self._world.state.node_labels(row) if labels is None else labels
+        node, found = Newcomer(row, name, labels, at_ns, partial(self._neighbours, row)), []
+        for k, draw in enumerate(self._draws):
+            times = draw(node)
+            if len(times.start_ns):
+                found.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
         return _by_start(found)
 
     def _neighbours(self, row: int, label: str) -> list[tuple[int, str]]:

@@ -83,6 +83,7 @@ class ContainerFaults:
 
     rank: int = Rank.FAULTS
     heeds_pods = False
+    heeds_nodes = False
 
     def __init__(
         self,

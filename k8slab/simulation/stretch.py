@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
@@ -103,7 +103,7 @@ class Stretch:
         beside: Collection[FarSighted] = (),
         *,
         some_may_wait: bool = True,
-        nodes_may_join: bool = True,
+        may_join: Callable[[NodeTemplate], bool] = lambda _: True,
         heeded: Collection[int] = (),
         rounds: Rounds | None = None,
     ) -> bool:
@@ -113,7 +113,7 @@ class Stretch:
             return False
         starts_ns = self._workloads.next_ns(now_ns)
         before_ns = before_ns if starts_ns is None else min(before_ns, starts_ns)
-        joining, before_ns = self._joins(before_ns, nodes_may_join)
+        joining, before_ns = ([], before_ns) if self._cloud is None else self._cloud.ahead(before_ns, may_join)
         at, rows, before_ns = self._comes(before_ns)
         due = [one.next_ns(now_ns) for one in beside]
         for one in beside:
@@ -149,15 +149,6 @@ class Stretch:
         if not self._state.node_devices.capacity.any():
             return np.zeros(len(rows), dtype=np.bool_)
         return asked_units(self._state.schema.names, self._state.pod_request[rows]) > 0
-
-    def _joins(self, before_ns: int, may_join: bool) -> tuple[list[Joining], int]:
-        """Which nodes join, and the instant before which they do."""
-        if self._cloud is None:
-            return [], before_ns
-        if may_join:
-            return self._cloud.ahead(before_ns)
-        join_ns = self._cloud.next_ns(before_ns)
-        return [], before_ns if join_ns is None else min(before_ns, join_ns)
 
     def _down_or(self, heeded: Collection[int]) -> npt.NDArray[np.bool_]:
         """bool[.]: these nodes, and those that are down."""

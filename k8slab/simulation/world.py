@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from k8slab.application.calendar import Calendar
 from k8slab.application.event_log import EventLog
@@ -22,13 +22,25 @@ if TYPE_CHECKING:
     from k8slab.policies import Policy
 
 
+class JoinWatcher(NamedTuple):
+    """Somebody who has to know of nodes that join.
+
+    joined  : called with their rows, and when that was; maybe later, though before what it foresaw
+    foresee : row, name, labels and instant of one that may join -> when something first comes of it; that very
+              instant if it can't be told
+    """
+
+    joined: Callable[[Ints, int], None]
+    foresee: Callable[[int, str, Mapping[str, str], int], int]
+
+
 @dataclass(eq=False)
 class World:
     """One run's state, time, chance and loops.
 
     until_ns : when the run ends; it begins at 0
     parts    : what one builder leaves for another, by name
-    on_join  : called with the rows of nodes that joined, and when; by whoever adds them
+    on_join  : told by whoever adds nodes
     """
 
     cluster: Cluster
@@ -44,4 +56,4 @@ class World:
     scheduler: SchedulingController
     usage: PodUsage
     parts: dict[str, Any] = field(default_factory=dict)
-    on_join: list[Callable[[Ints, int], None]] = field(default_factory=list)
+    on_join: list[JoinWatcher] = field(default_factory=list)
