@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -29,6 +29,8 @@ from k8slab.errors import InputError, K8slabError
 from k8slab.kernels.horizontal_columns import ABLE, ACTIVE, LIMITED, Ints, Pods, Verdict
 
 SYNC_PERIOD_NS: Final = 15 * SECOND_NS
+# What was remembered before each is kept, to go back to.
+_SYNCS_AHEAD: Final = 64
 
 
 @dataclass(frozen=True)
@@ -56,15 +58,11 @@ class Sync:
     verdict: Verdict
 
 
-@dataclass(frozen=True)
-class _Kept:
-    """What was before a look ahead at `now_ns`."""
+class _Kept(NamedTuple):
+    """What was before a sync that was made ahead, for `at_ns`."""
 
-    now_ns: int
-    next_ns: int
+    at_ns: int
     last_ns: int
-    quiet: tuple[int, int] | None
-    asked_ns: int
     memory: Any
 
 
@@ -142,7 +140,7 @@ class HorizontalScaler:
         # When it was last asked while nothing could change.
         self._asked_ns = start_ns
         self._last_ns = start_ns
-        self._kept: _Kept | None = None
+        self._kept: list[_Kept] = []
 
     @property
     def verdict(self) -> Verdict:
@@ -179,7 +177,6 @@ class HorizontalScaler:
     def run_once(self, now_ns: int) -> None:
         if self._quiet is not None:
             self._pass_over(self._tick_from(now_ns - self._ticks.period_ns + 1))
-        self._kept = None
         self._look_at_targets()
         moved, changed = self._decide(now_ns)
         if np.count_nonzero(moved):
@@ -188,42 +185,39 @@ class HorizontalScaler:
         self._end_sync(now_ns)
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        """Make the syncs before an instant that lead to nothing; gives the first that does, or that instant.
+        """Make the syncs before an instant that lead to nothing; gives the first that may, or that instant.
 
         While the pods of targets stay as they are, such a sync concerns nobody else.
         """
+        self._kept.clear()
         at_ns = self.next_ns(now_ns)
-        if at_ns is None or at_ns >= before_ns:
-            self._kept = None
-            return before_ns
-        self._kept = _Kept(
-            now_ns, self._ticks.next_ns, self._last_ns, self._quiet, self._asked_ns, self._engine.kept()
-        )
-        self._look_at_targets()
-        first_ns = at_ns
         while at_ns is not None and at_ns < before_ns:
-            remembered = self._kept.memory if at_ns == first_ns else self._engine.kept()
             if self._quiet is not None:
-                self._pass_over(at_ns)
+                return at_ns
+            if not self._kept:
+                self._look_at_targets()
+            kept = _Kept(at_ns, self._last_ns, self._engine.kept())
             _, changed = self._decide(at_ns)
             if np.count_nonzero(changed):
-                self._engine.restore(remembered)
+                self._engine.restore(kept.memory)
                 return at_ns
+            self._kept.append(kept)
             self._end_sync(at_ns)
             at_ns = self.next_ns(at_ns)
+            if len(self._kept) == _SYNCS_AHEAD and at_ns is not None:
+                return min(at_ns, before_ns)
         return before_ns
 
     def go_back(self, to_ns: int) -> None:
         """Something changes at `to_ns` after all: syncs that were made ahead for that instant or later weren't made."""
-        kept = self._kept
-        if kept is None or self._last_ns < to_ns:
+        kept = next((one for one in self._kept if one.at_ns >= to_ns), None)
+        self._kept.clear()
+        if kept is None:
             return
-        self._ticks.next_ns, self._last_ns = kept.next_ns, kept.last_ns
-        self._quiet, self._asked_ns = kept.quiet, kept.asked_ns
+        self._ticks.next_ns, self._last_ns, self._quiet = kept.at_ns, kept.last_ns, None
         self._engine.restore(kept.memory)
         if self._forget is not None:
-            self._forget(kept.next_ns)
-        self.look_ahead(kept.now_ns, to_ns)
+            self._forget(kept.at_ns)
 
     def _pass_over(self, next_ns: int) -> None:
         """The syncs up to this one weren't made, as they would have been like the last."""
@@ -240,6 +234,8 @@ class HorizontalScaler:
             self._engine.decide(now_ns, self._rules, self._looked_at, self._read(now_ns))
         verdict = self._engine.verdict
         moved = verdict.desired != self._rules.spec
+        if verdict.reasons[ACTIVE:].tobytes() == self._told[ACTIVE:].tobytes():
+            return moved, moved
         return moved, moved | (verdict.reasons[ACTIVE:] != self._told[ACTIVE:]).any(axis=0)
 
     def _end_sync(self, now_ns: int) -> None:
@@ -249,7 +245,7 @@ class HorizontalScaler:
         if self._watch is not None:
             self._watch(Sync(now_ns, self._rules.spec, self._engine.counts.ready, verdict))
         self._quiet = None
-        if not self._engine.counts.alters[0] and verdict.steady.all():
+        if not self._engine.counts.alters[0] and np.count_nonzero(verdict.steady) == len(verdict.steady):
             until_ns = self._metrics.steady_until_ns(now_ns)
             if until_ns > self._ticks.next_ns:
                 self._quiet, self._asked_ns = (self._state.version, until_ns), now_ns
@@ -308,7 +304,7 @@ class HorizontalScaler:
         reasons = verdict.reasons
         self._told[:] = reasons
         first = self._looked_at.first
-        for h in np.flatnonzero(changed).tolist():
+        for h in changed.nonzero()[0].tolist():
             mine = slice(first[h], first[h + 1])
             wins = int(first[h] + np.argmax(verdict.wanted[mine])) if first[h] < first[h + 1] else -1
             valid = reasons[LIMITED, h] != 0
