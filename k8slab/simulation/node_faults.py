@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.calendar import Rank
 from k8slab.application.evictor import Evictor
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.columns import Ints
 from k8slab.simulation.fault_base import Fault
 from k8slab.simulation.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merged
 from k8slab.simulation.kubelets import Kubelets
 
 Watcher = Callable[[Ints, npt.NDArray[np.float64], int], object]
-_Changes: TypeAlias = tuple[Ints, Ints, npt.NDArray[np.bool_], npt.NDArray[np.bool_]]
 
 
 class NodeFaults:
@@ -41,12 +41,11 @@ class NodeFaults:
         self._slowed = slowed
         self._down = [_spells(faults, DOWN)]
         self._slow = [_spells(faults, SLOW)]
-        # How many spells keep a node down now; those of the beginning are apart, those of later may overlap.
+        # How many spells keep a node down now.
         self._holds: Counter[int] = Counter()
-        node, start, end = merged(*self._down[0][:3])
-        self._changes = _changes([(node, start, end, True), *self._watched(self._slow[0])])
-        self._done = 0
-        self._heed()
+        # A heap of when, which node, and by how much more is holding it down; 0 where it gets slower or faster.
+        self._changes: list[tuple[int, int, int]] = []
+        self._expect(faults)
 
     @property
     def down(self) -> tuple[Ints, Ints, Ints]:
@@ -58,47 +57,42 @@ class NodeFaults:
         """More of them, none of which began before now."""
         if {DOWN, SLOW}.isdisjoint(faults.effect.tolist()):
             return
-        down, slow = _spells(faults, DOWN), _spells(faults, SLOW)
-        self._down.append(down)
-        self._slow.append(slow)
-        new = _changes([(*down[:3], True), *self._watched(slow)])
-        left = _rows(self._changes, self._done, None)
-        self._changes = _sorted(tuple(np.concatenate(pair) for pair in zip(left, new, strict=True)))
-        self._done = 0
-        self._heed()
+        self._down.append(_spells(faults, DOWN))
+        self._slow.append(_spells(faults, SLOW))
+        self._expect(faults)
 
-    def _watched(self, slow: _Spells) -> list[tuple[Ints, Ints, Ints, bool]]:
-        return [] if self._slowed is None else [(*slow[:3], False)]
-
-    def _heed(self) -> None:
-        at_ns = self._changes[0]
-        self._next = int(at_ns[self._done]) if self._done < len(at_ns) else NEVER
+    def _expect(self, faults: FaultTimes) -> None:
+        mine = (faults.effect == DOWN) | ((faults.effect == SLOW) & (self._slowed is not None))
+        columns = faults.node_row, faults.start_ns, faults.end_ns, faults.effect == DOWN
+        for node, start_ns, end_ns, holds in zip(*(column[mine].tolist() for column in columns), strict=True):
+            heapq.heappush(self._changes, (start_ns, node, holds))
+            heapq.heappush(self._changes, (end_ns, node, -holds))
 
     def is_up(self, node_rows: Ints) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these nodes are up now, whatever anybody believes."""
         return ~self._kubelets.down(node_rows)
 
     def next_ns(self, now_ns: int) -> int | None:
-        return None if self._next == NEVER else self._next
+        return self._changes[0][0] if self._changes else None
 
     def run_once(self, now_ns: int) -> None:
-        begin, end = self._done, int(np.searchsorted(self._changes[0], now_ns, side="right"))
-        self._done = end
-        self._heed()
-        _, node, begins, down = _rows(self._changes, begin, end)
-        up, lost = self._count(node[down], begins[down])
+        due = []
+        while self._changes and self._changes[0][0] <= now_ns:
+            due.append(heapq.heappop(self._changes)[1:])
+        up, lost = self._count(due)
         self._resume(up, now_ns)
         self._halt(lost, now_ns)
-        if not down.all() and self._slowed is not None:
-            rows = np.unique(node[~down])
+        slowed = {row for row, more in due if not more}
+        if slowed and self._slowed is not None:
+            rows = np.array(sorted(slowed), dtype=np.int64)
             self._slowed(rows, self._factors(rows, now_ns), now_ns)
 
-    def _count(self, node: Ints, begins: npt.NDArray[np.bool_]) -> tuple[Ints, Ints]:
+    def _count(self, due: list[tuple[int, int]]) -> tuple[Ints, Ints]:
         """The nodes that are up again, and those that are down from now on, each ascending."""
         holds = self._holds
-        before = {row: holds[row] for row in sorted(node.tolist())}
-        holds.update(node[begins].tolist())
-        holds.subtract(node[~begins].tolist())
+        before = {row: holds[row] for row, _ in sorted(due)}
+        for row, more in due:
+            holds[row] += more
         assert all(holds[row] >= 0 for row in before), f"some of nodes {[*before]} came back more often than they went"
         up = [row for row, held in before.items() if held and not holds[row]]
         lost = [row for row, held in before.items() if holds[row] and not held]
@@ -138,31 +132,6 @@ class _Spells(NamedTuple):
 def _spells(faults: FaultTimes, effect: int) -> _Spells:
     found = faults.only(effect)
     return _Spells(found.node_row, found.start_ns, found.end_ns, found.value)
-
-
-def _changes(spells: list[tuple[Ints, Ints, Ints, bool]]) -> _Changes:
-    """(when, node, whether it begins, whether it is one of being down): by time, ends first."""
-    parts = [
-        (
-            np.concatenate([start, end]),
-            np.tile(node, 2),
-            np.repeat([True, False], len(node)),
-            np.full(2 * len(node), is_down),
-        )
-        for node, start, end, is_down in spells
-    ]
-    return _sorted(tuple(np.concatenate(columns) for columns in zip(*parts, strict=True)))
-
-
-def _rows(changes: _Changes, begin: int, end: int | None) -> _Changes:
-    at, node, begins, down = changes
-    return at[begin:end], node[begin:end], begins[begin:end], down[begin:end]
-
-
-def _sorted(changes: tuple[Any, ...]) -> _Changes:
-    at, node, begins, down = changes
-    order = np.lexsort((node, begins, at))
-    return at[order], node[order], begins[order], down[order]
 
 
 def truth_rows(faults: Sequence[Fault], drawn: FaultTimes, until_ns: int) -> dict[str, object]:
