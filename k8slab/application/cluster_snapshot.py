@@ -17,7 +17,7 @@ from k8slab.application.pods_by_node import PodsByNode
 from k8slab.application.running_pods import Kinds, PodKinds
 from k8slab.domain.columns import Codes32, Ints, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import OF_CONTAINERS, VERBS, ClusterStatePort, Record
 from k8slab.policies.trying import without_pods
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 Mask = npt.NDArray[np.bool_]
 _NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
+_OF_CONTAINERS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
 # After any other verb a node has what it had, less what pods took and with what they gave back.
 _READ_AGAIN: Final = frozenset(
     map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
@@ -65,6 +66,7 @@ class ClusterSnapshot:
         self._fits = fits
         self._seen = state.version
         self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
+        self._counted: NodeCounts | None = None
         self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self._allocatable = self._free
@@ -80,6 +82,8 @@ class ClusterSnapshot:
             return None
         record = self._read()
         verbs = set(record.verb.tobytes())
+        if verbs <= _OF_CONTAINERS and self._has_begun:
+            return record.node[:0]
         nodes = record.places(state.pod_node) if _POD_UPDATED in verbs else record.node
         nodes = nodes[nodes >= 0]
         fits.heed(record)
@@ -99,7 +103,8 @@ class ClusterSnapshot:
         """
         record = self._read()
         self._grow()
-        self._read_nodes(record.node[record.verb == _NODE_ADDED], 0)
+        if _NODE_ADDED in record.verb.tobytes():
+            self._read_nodes(record.node[record.verb == _NODE_ADDED], 0)
         for first, stop in pairwise([0, *record.at_ns.searchsorted(instants).tolist(), len(record.verb)]):
             if first == stop:
                 yield None
@@ -120,6 +125,7 @@ class ClusterSnapshot:
         state = self._state
         self._allocatable[nodes] = has = state.allocatable.T[nodes]
         self._free[nodes] = has - requested
+        self._counted = None
         kernels.cluster_snapshot.recount(
             nodes, state.node_alive, state.node_state, _conditions(), self._provider.group_of(), self._condition,
             self._counts,
@@ -127,8 +133,10 @@ class ClusterSnapshot:
 
     def counts(self) -> NodeCounts:
         """As at the last `catch_up`."""
-        there, unready = self._counts.tolist()
-        return NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
+        if self._counted is None:
+            there, unready = self._counts.tolist()
+            self._counted = NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
+        return self._counted
 
     def nodes(self) -> Nodes:
         """What nodes have and what is free there, for kernels."""

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.cluster_autoscaler.utilization import Skipped
-from k8slab.domain.columns import Codes, Ints, PodColumns
+from k8slab.domain.columns import Codes, Ints, PodColumns, with_room
 from k8slab.domain.moving import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
@@ -52,12 +52,15 @@ class PodKinds:
         self._protected = protected
         self._expendable_below = expendable_below
         self._kind: Kinds = np.zeros(0, dtype=np.int8)
+        self._room = self._kind
 
     def judged(self) -> Kinds:
         """int8[P]: what each pod is while it isn't leaving; not to be written."""
         count = self._state.pod_count
         if count > len(self._kind):
-            self._kind = np.concatenate([self._kind, self._judge(np.arange(len(self._kind), count))])
+            new, self._room = np.arange(len(self._kind), count), with_room(self._room, count)
+            self._room[new] = self._judge(new)
+            self._kind = self._room[:count]
         return self._kind
 
     def kinds(self, rows: Ints) -> Kinds:

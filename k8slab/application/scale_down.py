@@ -127,6 +127,8 @@ class ScaleDown:
 
     def heed(self, nodes: Ints) -> None:
         """Something was done to these nodes."""
+        if not len(nodes):
+            return
         count = self._state.node_count
         self._idle, self._since = with_room(self._idle, count), with_room(self._since, count, NEVER)
         left_out = self._left_out(nodes)

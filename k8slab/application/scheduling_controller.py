@@ -12,7 +12,7 @@ from k8slab.application.calendar import Rank
 from k8slab.domain.columns import Ints
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
 from k8slab.domain.queueing import Backoff
 from k8slab.domain.queueing.backoff import WINDOW_NS
 from k8slab.domain.queueing.queue import LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS
@@ -195,6 +195,9 @@ class SchedulingController:
 
     def run_once(self, now_ns: int) -> None:
         changes, version = self._state.changes(self._seen), self._state.version
+        if not len(self._fresh) and self._concern_nobody(changes, now_ns):
+            self._seen = version
+            return
         self._helped = False
         fresh = self._came(changes)
         self._forget_those_who_need_no_node()
@@ -209,6 +212,12 @@ class SchedulingController:
         self._seen = version if again else self._state.version
 
     # -- who is tried ----------------------------------------------------------------
+
+    def _concern_nobody(self, changes: Iterable[Change], now_ns: int) -> bool:
+        verbs = {change.verb for change in changes}
+        if not len(self._waiting):
+            return verbs.isdisjoint(_COMES)
+        return verbs <= OF_CONTAINERS and now_ns < self._leftover_ns()
 
     def _came(self, changes: Sequence[Change]) -> Ints:
         """The pods that came to wait since the last time."""

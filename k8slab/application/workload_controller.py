@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -104,7 +105,7 @@ class WorkloadController:
         self._born = born
         self._specs: list[WorkloadSpec] = []
         self._numbers: dict[str, int] = {}
-        self._replicas: list[int] = []
+        self._replicas = array("q")
         self._pods: list[list[int]] = []
         self._made: list[int] = []
         self._succeeded: list[int] = []
@@ -197,11 +198,12 @@ class WorkloadController:
         return np.array(self._pods[owner], dtype=np.int64)
 
     def members(self) -> tuple[Ints, Codes32]:
-        """int64[] and int32[]: the pods that all workloads have now, and the workload of each."""
+        """int64[] and int32[]: the pods that all workloads have now, ascending, and the workload of each."""
         rows, owners = self._members
         if self._gone:
             # By what is there: with hundreds of workloads, going through all lists would cost a millisecond a change.
-            kept = ~np.isin(rows, np.concatenate(self._gone))
+            kept = np.ones(len(rows), dtype=np.bool_)
+            kept[rows.searchsorted(np.concatenate(self._gone))] = False
             rows, owners = rows[kept], owners[kept]
             self._gone.clear()
             self._members = rows, owners
@@ -258,12 +260,16 @@ class WorkloadController:
         if self._retry_ns is not None and self._retry_ns <= now_ns:
             self._retry_ns = None
             self._dirty.update(self._daemons)
+        if self._dirty or self._again:
+            self._reconcile_due(now_ns)
+        self._seen = self._state.version
+
+    def _reconcile_due(self, now_ns: int) -> None:
         self._dirty.update(owner for owner, at_ns in self._again.items() if at_ns <= now_ns)
         waiting = {owner for start, owner in self._starts}
         for owner in sorted(self._dirty - waiting):
             self._reconcile(owner, now_ns)
         self._dirty &= waiting
-        self._seen = self._state.version
 
     def _read(self) -> None:
         owner_of = self._state.pod_owner
@@ -271,7 +277,7 @@ class WorkloadController:
             if change.verb in _ENDS:
                 owners = owner_of[change.pod_rows]
                 if np.count_nonzero(owners >= 0):
-                    self._dirty.update(np.unique(owners[owners >= 0]).tolist())
+                    self._dirty.update(owners[owners >= 0].tolist())
                     self._count_ends(change, owners)
             elif change.verb in _NODES:
                 self._dirty.update(self._daemons)
@@ -388,7 +394,7 @@ class WorkloadController:
         self._made[owner] += count
         rows = self._state.add_pods(
             Names([f"{spec.name}-{number}" for number in numbers or range(first, first + count)]),
-            np.broadcast_to(request, (count, len(request))),
+            request[None].repeat(count, axis=0),
             namespaces=Codes.constant(spec.namespace, count),
             tolerations=Codes.constant(spec.tolerations, count),
             priority=spec.priority,

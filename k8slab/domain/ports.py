@@ -241,6 +241,8 @@ VERBS: Final = (
     "NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_ADDED", "BOUND", "UNBOUND", "PHASE", "FINISHED",
     "POD_REMOVED", "POD_UPDATED", "NOMINATED", "LEAVING", "READY", "RESTARTED",
 )  # fmt: skip
+# After these all pods are where they were, and hold what they held.
+OF_CONTAINERS: Final = frozenset(("READY", "RESTARTED"))
 
 
 class Change(NamedTuple):

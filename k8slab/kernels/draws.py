@@ -11,10 +11,10 @@ FIRST, SECOND = np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB)
 
 
 @borrowing_kernel
-def mix(seed, rows, attempts, mixed):
-    """64 random bits for each row and attempt: splitmix64's mixer (Steele, Lea, Flood, OOPSLA 2014). Fills `mixed`.
+def uniform(seed, rows, attempts, drawn):
+    """A draw in (0, 1) for each row and attempt, by splitmix64's mixer (Steele, Lea, Flood, OOPSLA 2014).
 
-    seed : uint64. rows, attempts : int64[n]. mixed : uint64[n]
+    seed : uint64. rows, attempts : int64[n]. drawn : float64[n], filled
     """
     for i in range(rows.shape[0]):
         state = seed
@@ -23,7 +23,7 @@ def mix(seed, rows, attempts, mixed):
             state = (state ^ (state >> np.uint64(30))) * FIRST
             state = (state ^ (state >> np.uint64(27))) * SECOND
             state ^= state >> np.uint64(31)
-        mixed[i] = state
+        drawn[i] = (np.float64(state >> np.uint64(11)) + 0.5) / 2.0**53
 
 
 @borrowing_kernel

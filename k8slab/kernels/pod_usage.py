@@ -10,6 +10,22 @@ PPM = 1_000_000
 
 
 @borrowing_kernel
+def _by_share(p, owner, resource, request, described, share):
+    # In two parts: a request in bytes times a share in millionths is beyond int64.
+    part = share[p, resource] if p < share.shape[0] else PPM
+    described_here = 0 <= owner < described.shape[0]
+    asked = described[owner, resource] if described_here else request[p, resource]
+    return asked // PPM * part + asked % PPM * part // PPM
+
+
+@borrowing_kernel
+def full_use(rows, resource, request, described, share, owner, used):
+    """As `use_of_pods` while all containers run and no load is shared. owner : int32[P]"""
+    for i in range(rows.shape[0]):
+        used[i] = _by_share(rows[i], owner[rows[i]], resource, request, described, share)
+
+
+@borrowing_kernel
 def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns, ready_ns, now_ns, used):
     """What these pods use of one resource. Fills `used`.
 
@@ -30,11 +46,7 @@ def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns,
         elif load >= 0:
             used[i] = load if ready_ns[p] <= now_ns else 0
         else:
-            # In two parts: a request in bytes times a share in millionths is beyond int64.
-            part = share[p, resource] if p < share.shape[0] else PPM
-            described_here = 0 <= owner[i] < described.shape[0]
-            asked = described[owner[i], resource] if described_here else request[p, resource]
-            used[i] = asked // PPM * part + asked % PPM * part // PPM
+            used[i] = _by_share(p, owner[i], resource, request, described, share)
 
 
 @borrowing_kernel

@@ -13,7 +13,7 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.node_template import NodeTemplate, columns_of
-from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
 from k8slab.kernels.course_columns import Course, Ends, Joins, Lived, Pods, Told
 from k8slab.policies.compiled import Problem, grouped, pair_of, sites
 from k8slab.policies.crowding import Crowding
@@ -312,7 +312,7 @@ class Player:
         self._promised |= "NOMINATED" in verbs
         if self._table is None:
             return
-        touched, self._stale = self._stale | _nodes_of(changes), set()
+        touched, self._stale = self._stale | _nodes_of(one for one in changes if one.verb not in OF_CONTAINERS), set()
         in_step = verbs.isdisjoint(_DESCRIBES) or self._hear_of_nodes(changes)
         if not in_step or (touched and not self._score(_as_rows(touched))):
             self._table = None

@@ -25,11 +25,13 @@ class SoftSpread(NamedTuple):
     spreads : of the kernel, with no nodes yet
     keys    : the topology keys
     strict  : bool[T]  whether the score would pass over a node without the key
+    checked : of each key, how many of its values are known not to be empty: they only come, one with each host
     """
 
     spreads: Spreads
     keys: tuple[str, ...]
     strict: npt.NDArray[np.bool_]
+    checked: list[int]
 
     @property
     def classes(self) -> npt.NDArray[np.bool_]:
@@ -43,8 +45,9 @@ class SoftSpread(NamedTuple):
         for number, column in enumerate(columns):
             if column is not None:
                 domain[number] = column.codes[rows] + 1
-                if "" in column.values:
+                if "" in column.values[self.checked[number] :]:
                     return None
+                self.checked[number] = len(column.values)
         return None if (domain[self.strict] == 0).any() else self.spreads._replace(domain=domain, here=here)
 
 
@@ -75,4 +78,4 @@ def soft_spread(policy: Policy, snapshot: Snapshot, crowding: Crowding) -> SoftS
         counts=crowding.belong(pods.rows),
         weight=int(weight),
     )
-    return SoftSpread(spreads, keys, np.array([*named.values()], dtype=np.bool_))
+    return SoftSpread(spreads, keys, np.array([*named.values()], dtype=np.bool_), [0] * len(keys))

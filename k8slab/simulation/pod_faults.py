@@ -30,9 +30,9 @@ def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
 
     With PodMarks nobody's draw depends on what else happens in a run, or in which order.
     """
-    mixed = np.empty(len(marks), dtype=np.uint64)
-    kernels.draws.mix(np.uint64(seed), marks, attempts, mixed)
-    return np.asarray(((mixed >> np.uint64(11)).astype(np.float64) + 0.5) / 2.0**53)
+    drawn = np.empty(len(marks))
+    kernels.draws.uniform(np.uint64(seed), marks, attempts, drawn)
+    return drawn
 
 
 class PodMarks:
@@ -59,7 +59,7 @@ class PodMarks:
 
     def _of(self, new: Ints) -> Ints:
         marks, owners = np.empty(len(new), dtype=np.int64), self._state.pod_owner[new]
-        for owner in np.unique(owners).tolist():
+        for owner in set(owners.tolist()):
             mine = np.flatnonzero(owners == owner)
             if owner < 0:
                 named = compress(islice(self._state.pod_names, int(new[0]), None), (owners < 0).tolist())
@@ -125,6 +125,8 @@ class ContainerFaults:
             after = self._first.view[rows]
             after[again] = self._after(rows[again], before)
             places = (after < end_ns - start_ns).nonzero()[0]
+            if not len(places):
+                return []
             after = after[places]
         else:
             places = np.empty(len(rows), dtype=np.int64)
@@ -237,6 +239,8 @@ class CrashTimes:
         if self._share < 1:
             # A draw of its own says whether a pod is of the share; attempts are never negative.
             strikes &= uniform(self._seed, marks, np.full(len(marks), -1)) < self._share
+        if np.count_nonzero(strikes) == len(strikes):
+            return np.asarray(np.maximum(drawn.astype(np.int64), 1))
         after = np.maximum(np.where(strikes, drawn, 0), 1).astype(np.int64)
         return np.where(strikes, after, NEVER)
 

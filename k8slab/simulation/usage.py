@@ -131,13 +131,11 @@ class PodUsage:
 
     def full(self, pod_rows: Ints, resource: int) -> Ints:
         """int64[n]: what each of these pods uses of a resource while its containers run, by its own share."""
-        column = self._share.view[:, resource]
-        share = np.full(len(pod_rows), _PPM, dtype=np.int64)
-        known = pod_rows < len(column)
-        share[known] = column[pod_rows[known]]
-        # In two parts: a request in bytes times a share in millionths is beyond int64.
-        whole, rest = np.divmod(self._asked(pod_rows, resource), _PPM)
-        return np.asarray(whole * share + rest * share // _PPM)
+        from k8slab.kernels.pod_usage import full_use
+
+        state, used = self._state, np.empty(len(pod_rows), dtype=np.int64)
+        full_use(pod_rows, resource, state.pod_request, self._described.view, self._share.view, state.pod_owner, used)
+        return used
 
     def _asked(self, pod_rows: Ints, resource: int) -> Ints:
         """int64[n]: what these pods' workloads describe that they request; of pods without one, what they do."""

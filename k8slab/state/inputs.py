@@ -30,6 +30,8 @@ def as_amounts(given: npt.ArrayLike, shape: tuple[int, ...], what: str) -> Ints:
 
 def as_codes(given: npt.ArrayLike, count: int, codes: int, what: str) -> npt.NDArray[np.int8]:
     """int8[count], one code for all or one each, all in 0..codes - 1."""
+    if isinstance(given, int) and 0 <= given < codes:
+        return np.full(count, given, dtype=np.int8)
     found = np.broadcast_to(np.asarray(given), (count,))
     assert ((found >= 0) & (found < codes)).all(), f"{what} are not all in 0..{codes - 1}"
     return found.astype(np.int8)
@@ -37,6 +39,8 @@ def as_codes(given: npt.ArrayLike, count: int, codes: int, what: str) -> npt.NDA
 
 def as_priorities(given: npt.ArrayLike, count: int) -> npt.NDArray[np.int32]:
     """int32[count], one priority for all or one each. Raises InputError beyond int32."""
+    if isinstance(given, int) and -(2**31) <= given < 2**31:
+        return np.full(count, given, dtype=np.int32)
     found = np.broadcast_to(np.asarray(given), (count,))
     for wrong in found[(found < -(2**31)) | (found >= 2**31)][:1].tolist():
         raise InputError(f"priority {wrong:,} is beyond int32, as Kubernetes has it")
