@@ -210,9 +210,8 @@ class ArrayRules:
         self, now_ns: int, rows: Ints, owners: Codes32, rules: Rules, metrics: Metrics, pods: Pods, sources: Sources
     ) -> None:
         """As `decide`, for pods whose use is known by these sources; `pods` is room for those that are looked at."""
-        self._sync_sampled(
-            now_ns, rows, owners, rules, metrics, pods, sources, self.counts, self.memory, self.verdict
-        )  # fmt: skip
+        columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict
+        self._sync_sampled(now_ns, rows, owners, *[each[:] for each in columns])
 
     def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
         if not written:

@@ -10,9 +10,23 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._jit import borrowing_kernel, kernel
-from k8slab.kernels.churn import best_node, charge, draw_for, points_of, rescore_one, scratch_for
+from k8slab.kernels.churn import Board, best_node, charge, draw_for, points_of, rescore_one, scratch_for
 from k8slab.kernels.cluster_snapshot import has_room
-from k8slab.kernels.course_columns import ADDED, BOUND, ENDED, JOINED
+from k8slab.kernels.course_columns import (
+    ADDED,
+    BOUND,
+    ENDED,
+    JOINED,
+    Batches,
+    Course,
+    Ends,
+    Joins,
+    Pods,
+    Rounds,
+    Rules,
+    Told,
+    Upcoming,
+)
 from k8slab.kernels.timers import pop, rise
 
 MAX = np.int64(2**63 - 1)
@@ -389,20 +403,30 @@ def _outcome(stop_ns, count):
 
 
 @kernel
-def live(course, board, rows, draws, told, line, refused_ns, refused):
+def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
     """Live through a course; gives the first instant that wasn't, as something else would follow, and of Desk.counts
     TOLD, WAITS, SEQUENCE, TRIES, REFUSED and NODES.
 
     Within an instant nodes come; pods end, by row; then others come; then the scheduler tries them, and if some
     ended or nodes came those that wait as well.
 
+    plain, table : Course.plain(), and a Board as a plain tuple
     rows        : int64[N]      the state's row of each of the table's nodes, ascending; course.ends.node and
                                 course.joins.node are the table's. Nodes that come are on it, allowed to nobody
     draws       : see churn.draw_for
-    told        : int64[K] each, filled, counts[TOLD] rows
+    to_tell     : a Told as a plain tuple; filled, counts[TOLD] rows
     line        : int64[n + W]  the course's; then who waits now, counts[WAITS]
     refused_ns, refused : int64[n]  filled, counts[REFUSED] rows: who was refused for the first time, and when
     """
+    before_ns, at_ns, pods, ends, waiting, first, rules, joins, (looks, batches, upcoming) = plain
+    rounds = Rounds(*looks, Batches(*batches), Upcoming(*upcoming))
+    course = Course(before_ns, at_ns, Pods(*pods), Ends(*ends), waiting, first, Rules(*rules), Joins(*joins), rounds)
+    return _live(course, Board(*table), rows, draws, Told(*to_tell), line, refused_ns, refused)
+
+
+@kernel
+def _live(course, board, rows, draws, told, line, refused_ns, refused):
+    """Apart, as a kernel copies a tuple of its own making for each call, and hands on by address what it was given."""
     scratch, desk = scratch_for(board), _desk_for(course, told)
     count = desk.counts
     late_ns = _first_late_ns(course)

@@ -176,6 +176,12 @@ class Course(NamedTuple):
     joins: Joins
     rounds: Rounds = NO_ROUNDS
 
+    def plain(self) -> tuple[object, ...]:
+        """As plain tuples, whose type numba finds five times as fast: of others it reads all names at each call."""
+        before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds = self
+        looks = rounds[:-2], rounds.batches[:], rounds.upcoming[:]
+        return before_ns, at_ns, pods[:], ends[:], line, sequence, rules[:], joins[:], looks
+
 
 class Lived(NamedTuple):
     """What came of it.

@@ -46,6 +46,13 @@ from k8slab.kernels.horizontal_columns import (
     UTILIZATION,
     VALID,
     WITHIN,
+    Counts,
+    Memory,
+    Metrics,
+    Pods,
+    Rules,
+    Sources,
+    Verdict,
 )
 from k8slab.kernels.pod_usage import share_loads, use_of_pods, when_sampled
 
@@ -63,7 +70,11 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
 
     rows, owners : int64[n], int32[n]  the pods of all workloads
     pods         : row, owner, used and taken_ns have room for n, and are filled
+
+    The NamedTuples come as plain tuples, whose type numba finds five times as fast.
     """
+    rules, metrics, pods, sources = Rules(*rules), Metrics(*metrics), Pods(*pods), Sources(*sources)
+    counts, memory, verdict = Counts(*counts), Memory(*memory), Verdict(*verdict)
     at_ns = now_ns - now_ns % sources.interval_ns
     share_loads(sources.curve, sources.load_of, rows, owners, pods.ready_ns, at_ns, sources.each)
     keep(now_ns, metrics, sources, counts)

@@ -225,8 +225,9 @@ class Player:
         told = Told(_numbers(most), np.empty(most, dtype=np.int8), _numbers(most), _numbers(most))
         refused_ns, refused = _numbers(coming), _numbers(coming)
         line = np.concatenate([course.line, refused])
+        plain = self._on_table(course, kinds, joins).plain()
         before_ns, rows, waiting, sequence, tried, new, joined = kernels.course.live(
-            self._on_table(course, kinds, joins), table.board, table.rows, self._draws, told, line, refused_ns, refused
+            plain, table.board[:], table.rows, self._draws, told[:], line, refused_ns, refused
         )
         if joined < len(templates):
             table.keep(there + joined)
