@@ -28,7 +28,20 @@ from k8slab.domain.pod_spec import (
     SpreadConstraint,
 )
 from k8slab.kernels.churn import put_amounts
-from k8slab.kernels.course_columns import ADDED, BOUND, ENDED, JOINED, NO_JOINS, Course, Ends, Joins, Pods, Rules
+from k8slab.kernels.course_columns import (
+    ADDED,
+    BOUND,
+    ENDED,
+    JOINED,
+    NO_JOINS,
+    NO_ROUNDS,
+    Course,
+    Ends,
+    Joins,
+    Pods,
+    Rules,
+    Upcoming,
+)
 from k8slab.policies import policy
 from k8slab.policies.placer import Placer
 from k8slab.policies.player import Player
@@ -346,6 +359,36 @@ def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgot
     ]  # fmt: skip
     assert (told.before_ns, player._filled.rows.tolist()[-2:]) == (6, [there, there + 1])
     assert not player._filled.board.allowed[len(player._filled.rows) :].any()
+
+
+def naively_all_have_room(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
+    """Pod by pod, the most important first. pods : (request, priority, the group it shuns); groups : (nodes, room)"""
+    nodes = [[group, room] for group, (count, room) in enumerate(groups) for _ in range(count)]
+    for request, _, shunned in sorted(pods, key=lambda one: -one[1]):
+        node = next((one for one in nodes if one[0] != shunned and one[1] >= request), None)
+        if node is None:
+            return False
+        node[1] -= request
+    return True
+
+
+@given(
+    st.lists(st.tuples(st.integers(1, 5), st.integers(0, 1), st.integers(-2, 2)), min_size=1, max_size=6),
+    st.lists(st.tuples(st.integers(0, 3), st.integers(3, 7)), min_size=1, max_size=3),
+)
+@example([(2, 0, -1), (2, 0, -1), (3, 0, -1), (3, 0, -1)], [(2, 5)])
+@example([(2, 0, -1), (2, 0, -1), (3, 1, -1), (3, 1, -1)], [(2, 5)])
+def test_a_course_ends_at_a_look_unless_all_who_wait_have_room_on_upcoming_nodes(pods, groups):
+    state = NODES.new_state()
+    rows = [pod(state, f"p{k}", 10**6).item() for k in range(len(pods))]
+    (request, priority, shunned), (nodes, room) = np.array(pods).T.copy(), np.array(groups).T.copy()
+    allowed = shunned[:, None] != np.arange(len(groups))
+    upcoming = Upcoming(nodes, room[:, None], np.arange(len(pods), dtype=np.int32), request[:, None], allowed)
+    come = course([(1 + row, row, 50) for row in rows], priority=priority, may_wait=np.ones(len(rows), dtype=np.bool_))
+    come = come._replace(before_ns=25, rounds=NO_ROUNDS._replace(next_ns=10, every_ns=10, upcoming=upcoming))
+    told = Player(policy("most-allocated"), state).live(come)
+    assert told is not None
+    assert told.before_ns == (25 if naively_all_have_room(pods, groups) else 10)
 
 
 def test_nodes_that_come_and_go_get_rows_of_the_table():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 from random import Random
 from typing import Any
@@ -10,14 +11,18 @@ import pytest
 
 from k8slab import Simulation, Workload
 from k8slab import simulation as sim
+from k8slab.application.cluster_autoscaler import ClusterAutoscaler
 from k8slab.application.disruption_budgets import DisruptionBudgets
 from k8slab.application.karpenter.pods import DisruptedPods
 from k8slab.application.node_lifecycle import NodeLifecycleController
 from k8slab.domain.columns import Codes
+from k8slab.domain.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.probe_times import Probes
 from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.run_tables import TABLES
 from k8slab.policies.placer import Placer
+from k8slab.simulation.cloud import Cloud
 from k8slab.simulation.heartbeats import Heartbeats
 
 KINDS = [
@@ -32,6 +37,7 @@ FAULTS = [
     sim.FlappingHeartbeats(mtbf="4h"), sim.LostHeartbeats(probability=0.02), sim.PodCrashes(mtbf="1h"),
     sim.PodHangs(mtbf="1h"), sim.OomKills(limit_factor=1.4),
 ]  # fmt: skip
+RARE_FAULTS = [sim.CorrelatedFailures(mtbf="5h", label=ZONE), sim.LateHeartbeats(probability=0.005)]
 
 
 def some(random: Random, things: list[Any], share: float = 0.5) -> list[Any]:
@@ -47,9 +53,13 @@ def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
         sim.NodeGroup(name=zone, instance_type=kind, zone=zone, initial=3, max_size=random.choice([6, 20]))
         for zone, kind in zip("ab", KINDS, strict=True)
     ]
+    # A zone that isn't there at first.
+    groups += some(random, [sim.NodeGroup(name="c", instance_type=KINDS[0], zone="c", initial=0, max_size=4)])
     return sim.ClusterAutoscaler(
         groups=groups, evict_bare_pods=random.random() < 0.8, unneeded_time="2m", delay_after_add="2m",
         max_drain_parallelism=3, ignore_daemonsets_utilization=random.random() < 0.2,
+        scan_interval=random.choice(["10s", "7s", "30s"]), ok_unready=random.choice([1, 3]),
+        new_pod_delay=random.choice([0, 0, "20s"]), max_node_provision_time=random.choice(["15m", "70s"]),
     )  # fmt: skip
 
 
@@ -58,9 +68,10 @@ def mixture(seed: int) -> Simulation:
     priority = random.choice([[0, 0, 0], [0, 0, 0], [0, 0, 5], [-20, 0, 0]])
     shapes = Workload.from_frame({"pod": [*"abc"], "cpu": ["700m", 2, 3], "memory": ["2Gi"] * 3, "priority": priority})
     shapes = replace(shapes, labels={"size": Codes.of(["small", "large", "large"])})
-    wave, small = sim.Diurnal("20s", swing=1, peak="15m", period="45m"), {"cpu": "500m", "memory": "1Gi"}
+    every = random.choice([20, 20, 3])
+    wave, small = sim.Diurnal(every, swing=1, peak="15m", period="45m"), {"cpu": "500m", "memory": "1Gi"}
     parts = [
-        sim.PodStream("batch", shapes, wave, sim.Exponential("6m"), usage=sim.Usage(memory=1.0, spread=0.3)),
+        sim.PodStream("batch", shapes, wave, sim.Exponential(18 * every), usage=sim.Usage(memory=1.0, spread=0.3)),
         sim.Deployment("web", small, replicas=4, startup="20s", load=sim.Load("2", swing=0.8, period="30m")),
         sim.Deployment("api", small, replicas=4, usage=sim.Usage(cpu=random.choice([0.2, 2.0]))),
         *some(random, [sim.DaemonSet("agent", small), sim.StatefulSet("db", small, replicas=2)], 0.3),
@@ -71,11 +82,12 @@ def mixture(seed: int) -> Simulation:
         *some(random, [sim.DisruptionBudget(name="small", labels={"size": "small"}, min_available=4)]),
     ]
     health = sim.Health(budgets=some(random, budgets, 0.7), probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
+    detectors = [LeaseMonitor(), LeaseMonitor(), FixedTimeout(25 * 10**9), PhiAccrual()]
+    health = replace(health, detector=random.choice(detectors))
     nodes, sizes = of_nodes(random), sim.VerticalAutoscaler("api", random.choice(["in-place", "recreate"]))
     scalers = [nodes, *some(random, [sim.HorizontalAutoscaler("web", 2, 12), sizes, sim.Descheduler()], 0.4)]
-    return Simulation(
-        sim.cluster_of(nodes.groups), parts, autoscalers=scalers, faults=some(random, FAULTS), health=health, seed=seed
-    )
+    faults = some(random, FAULTS) + some(random, RARE_FAULTS, 0.2)
+    return Simulation(sim.cluster_of(nodes.groups), parts, autoscalers=scalers, faults=faults, health=health, seed=seed)
 
 
 def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
@@ -97,6 +109,7 @@ def told(simulation: Simulation) -> dict[str, list[str]]:
     tables = {"journal": world.state.journal.columns(), **{name: world.sink.columns(name) for name in TABLES}}
     # They are written down when they are drawn, and put in order for the frame.
     tables["faults"] = dict(run.frames.faults.items())
+    tables["autoscaling"] = dict(run.frames.autoscaling.items())
     return {
         name: [*map(repr, zip(*(column.tolist() for column in columns.values()), strict=True))]
         for name, columns in tables.items()
@@ -109,3 +122,21 @@ def test_a_run_is_the_same_without_its_shortcuts(seed, monkeypatch):
     without_shortcuts(monkeypatch)
     assert quick == told(mixture(seed))
     assert quick["node_scaling"]
+
+
+def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monkeypatch):
+    groups = [sim.NodeGroup(name="a", instance_type=KINDS[1], zone="a", initial=3, max_size=100)]
+    shapes = Workload.from_frame({"pod": ["a"], "cpu": ["100m"], "memory": ["100Mi"]})
+    growing = Simulation(
+        sim.cluster_of(groups), sim.PodStream("batch", shapes, sim.Poisson("1s"), sim.Exponential("1d")),
+        autoscalers=[sim.ClusterAutoscaler(groups=groups)], faults=[sim.NodeFailures(mtbf="3h", repair="2m")],
+    )  # fmt: skip
+    stops, join, scan = Counter(), Cloud.run_once, ClusterAutoscaler._scan
+    monkeypatch.setattr(Cloud, "run_once", lambda *asked: stops.update(joins=1) or join(*asked))
+    monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *asked: stops.update(scans=1) or scan(*asked))
+    quick, few = told(growing), stops.copy()
+    stops.clear()
+    without_shortcuts(monkeypatch)
+    assert quick == told(growing)
+    assert few["joins"] < stops["joins"] / 10
+    assert few["scans"] < stops["scans"] / 2
