@@ -623,6 +623,18 @@ def test_scoring_finds_as_many_nodes():
     assert first_fit.metrics["cost"] == scored.metrics["cost"]
 
 
+def test_no_node_boots_sooner_than_the_cloud_foretold():
+    kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
+    groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
+    scalers = [ClusterAutoscaler(groups=groups)]
+    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._world(200 * S)
+    cloud = world.parts["cloud"]
+    foretold = cloud.soonest_boots()[:100].tolist()
+    leases = [cloud.launch(group, 100, 0) for group in (0, 1)]
+    world.calendar.run_until(200 * S)
+    assert foretold == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
+
+
 def test_a_stream_makes_the_cluster_breathe_and_is_the_same_again():
     groups = [
         NodeGroup(name="web", instance_type=InstanceType(

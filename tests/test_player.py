@@ -35,6 +35,7 @@ from k8slab.kernels.course_columns import (
     JOINED,
     NO_JOINS,
     NO_ROUNDS,
+    Arrears,
     Course,
     Ends,
     Joins,
@@ -389,6 +390,37 @@ def test_a_course_ends_at_a_look_unless_all_who_wait_have_room_on_upcoming_nodes
     told = Player(policy("most-allocated"), state).live(come)
     assert told is not None
     assert told.before_ns == (25 if naively_all_have_room(pods, groups) else 10)
+
+
+def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int, list[list[int]]]:
+    """Looks every 10 until 95, at pods that wait for ever: when the course ends, and who waited at each before."""
+    stop, asked, waited = 95, 0, []
+    for look in range(10, 95, 10):
+        rows = [row for row, at in enumerate(came) if at < look]
+        asked += len(rows) + others
+        if asked > len(boots):
+            stop = min(stop, look)
+        elif asked:
+            stop = min(stop, look + boots[asked - 1])
+        waited += [[look, row] for row in rows if look < stop]
+    return stop, waited
+
+
+@given(
+    st.sets(st.sampled_from([3, 7, 15, 33, 58]), min_size=1).map(sorted),
+    st.integers(0, 2),
+    st.lists(st.integers(0, 60), max_size=12).map(lambda boots: sorted(boots, reverse=True)),
+)
+def test_a_course_goes_on_over_looks_until_a_node_could_join_that_they_ask_for(came, others, boots):
+    state = NODES.new_state()
+    pods = [(at, pod(state, f"p{at}", 10**6).item(), 50) for at in came]
+    arrears = Arrears(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
+    come = course(pods, may_wait=np.ones(len(pods), dtype=np.bool_))
+    come = come._replace(before_ns=95, rounds=NO_ROUNDS._replace(next_ns=10, every_ns=10, arrears=arrears))
+    told = Player(policy("most-allocated"), state).live(come)
+    assert told is not None
+    waited = [[at, row] for at, row in arrears.waited.T.tolist() if 0 < at < told.before_ns]
+    assert (told.before_ns, waited) == naively_put_off(came, others, boots)
 
 
 def test_nodes_that_come_and_go_get_rows_of_the_table():

@@ -54,9 +54,12 @@ def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
         for zone, kind in zip("ab", KINDS, strict=True)
     ]
     # A zone that isn't there at first.
-    groups += some(random, [sim.NodeGroup(name="c", instance_type=KINDS[0], zone="c", initial=0, max_size=4)])
+    quick, whole = replace(KINDS[0], name="quick", boot=sim.Exponential("40s")), random.random() < 0.2
+    late = sim.NodeGroup(name="c", instance_type=quick, zone="c", initial=0, max_size=4, all_or_nothing=whole)
+    groups += some(random, [late])
     return sim.ClusterAutoscaler(
-        groups=groups, evict_bare_pods=random.random() < 0.8, unneeded_time="2m", delay_after_add="2m",
+        groups=groups, evict_bare_pods=random.random() < 0.8, expander=random.choice(["least-waste", "price"]),
+        unneeded_time=random.choice(["2m", "2m", 0]), delay_after_add=random.choice(["2m", "2m", "15s", 0]),
         max_drain_parallelism=3, ignore_daemonsets_utilization=random.random() < 0.2,
         scan_interval=random.choice(["10s", "7s", "30s"]), ok_unready=random.choice([1, 3]),
         new_pod_delay=random.choice([0, 0, "20s"]), max_node_provision_time=random.choice(["15m", "70s"]),
@@ -139,4 +142,4 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monk
     without_shortcuts(monkeypatch)
     assert quick == told(growing)
     assert few["joins"] < stops["joins"] / 10
-    assert few["scans"] < stops["scans"] / 2
+    assert few["scans"] < stops["scans"] / 5

@@ -80,7 +80,7 @@ class Patient(ControllerPort, Protocol):
         """
 
     def skip_rounds(self, before_ns: int) -> None:
-        """Those before this instant were for nothing."""
+        """Those before this instant were for nothing, or are to be made now as they would have been."""
 
 
 class LeaperPort(Protocol):
@@ -104,7 +104,7 @@ class LeaperPort(Protocol):
 
         some_may_wait  : whether an instant in which a pod finds no node may be one of them
         may_join       : whether one in which such a node joins may be
-        heeded         : none may in which a pod is bound to one of these nodes
+        heeded         : none may in which a pod is bound to one of these nodes, or ends there
         rounds         : of somebody who looks around, up to the first of them that isn't for nothing; None for nobody
 
         False, and nobody went ahead, where that must go step by step.
@@ -121,8 +121,8 @@ class Calendar:
     A controller that has `heeds_pods = False` promises not to be woken by pods that come,
     are bound and succeed; if all do, a leaper may live through long stretches of that. One that
     has `heeds_waiting = True` beside is woken by pods that find no node, one that has `heeds_pods_on` by those
-    that are bound to these nodes; where all have `heeds_nodes = False`, nobody is woken by nodes that join, but by
-    those of whose labels and taints a `heeds_node` says so.
+    that are bound to these nodes or end there; where all have `heeds_nodes = False`, nobody is woken by nodes that
+    join, but by those of whose labels and taints a `heeds_node` says so.
     """
 
     leaper: LeaperPort | None = None

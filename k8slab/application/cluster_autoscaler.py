@@ -24,7 +24,7 @@ from k8slab.domain.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.kernels.course_columns import NO_ROUNDS, Rounds
+from k8slab.kernels.course_columns import NO_ARREARS, NO_ROUNDS, Arrears, Rounds
 from k8slab.policies.policy import Policy
 from k8slab.policies.trying import filters_only
 from k8slab.units import counted
@@ -118,11 +118,22 @@ class ClusterAutoscaler:
         self._halted = False
         # Whether nothing was done since it last looked for nodes that nobody needs; whether those looks can wait.
         self._is_as_seen = self._looks_later = False
+        self._arrears = NO_ARREARS
 
     @property
     def unneeded(self) -> dict[str, int]:
         """Nodes that could go, and since when."""
         return {self._state.node_name(row): since_ns for row, since_ns in self._down.unneeded.items()}
+
+    @property
+    def nodes(self) -> int:
+        """How many there were at the scan that is being made."""
+        return self._snapshot.counts().there
+
+    @property
+    def heeds_pods_on(self) -> list[int]:
+        """A node goes once it is empty."""
+        return self._deletion.gone()
 
     def next_ns(self, now_ns: int) -> int | None:
         deletion_ns = self._deletion.next_ns()
@@ -130,46 +141,65 @@ class ClusterAutoscaler:
         return tick_ns if deletion_ns is None else min(tick_ns, deletion_ns)
 
     def rounds(self, now_ns: int) -> Rounds | None:
-        """Its next scans, if all that could make it act is a pod that no upcoming node has room for or, where it can't
-        tell later which nodes nobody needed, any that waits or a node that grows idle."""
-        # The pods of a node that is being emptied may ask for another.
-        if self._halted or self._deletion.in_progress()[1]:
-            return None
-        next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
-        ends = (
-            self._deletion.next_ns() or NEVER, self._provider.gives_up_ns(self._config.provision_ns),
-            next_ns + _ROUNDS_AHEAD * every_ns,
-        )  # fmt: skip
+        """Its next scans, if they can be made afterwards, or are for nothing while nobody waits and no node is idle."""
         self._catch_up()
         counts = self._snapshot.counts()
-        if self._too_many(counts.unready, counts.there):
+        if self._halted or self._too_many(counts.unready, counts.there):
             return None
+        next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
+        before_ns = min(
+            self._deletion.acts_ns(), self._provider.gives_up_ns(self._config.provision_ns),
+            next_ns + _ROUNDS_AHEAD * every_ns,
+        )  # fmt: skip
         self._looks_later = self._down.may_look_later
-        waiting = self._waiting()
-        if len(waiting) and not (self._looks_later and self._up.all_await_upcoming(waiting)):
-            return None
         if self._looks_later:
-            before_ns, kept_ns = min(ends), max(next_ns, self._no_down_before_ns)
-            if kept_ns < before_ns:
-                due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
-                before_ns = min(before_ns, max(kept_ns, due_ns))
-            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared, upcoming=self._up.upcoming())
-        idle = self._down.idle_at_most(self._up.sizes()) if self._is_as_seen else None
-        if idle is None:
+            return self._rounds_in_arrears(before_ns)
+        # The pods of a node that is being emptied may ask for another.
+        if not self._is_as_seen or len(self._waiting()) or self._deletion.in_progress()[1]:
             return None
-        return Rounds(next_ns, every_ns, min(*ends, self._down.tries_again_ns()), *idle)
+        idle = self._down.idle_at_most(self._up.sizes())
+        return None if idle is None else Rounds(next_ns, every_ns, min(before_ns, self._down.tries_again_ns()), *idle)
+
+    def _rounds_in_arrears(self, before_ns: int) -> Rounds | None:
+        """Until a node may go, all that comes of a scan is nodes that join later."""
+        next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
+        kept_ns = max(next_ns, self._no_down_before_ns)
+        if kept_ns < before_ns:
+            due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
+            due_ns = max(kept_ns, due_ns)
+            before_ns = min(before_ns, due_ns + (next_ns - due_ns) % every_ns)
+        if before_ns <= next_ns:
+            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared)
+        # A group that grows beyond its minimum may shrink; one that comes whole asks for more than a node a pod.
+        boot_ns = np.minimum(self._provider.soonest_boots(), self._config.delay_after_add_ns)
+        if not self._config.delay_after_add_ns or any(group.all_or_nothing for group in self._provider.groups):
+            boot_ns = boot_ns[:0]
+        displaced = len(self._deletion.displaced())
+        if len(self._waiting()) + displaced > len(boot_ns):
+            return None
+        self._arrears = Arrears(boot_ns, displaced, np.zeros((2, len(boot_ns)), dtype=np.int64))
+        return Rounds(
+            next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared, upcoming=self._up.upcoming(),
+            arrears=self._arrears,
+        )  # fmt: skip
 
     def skip_rounds(self, before_ns: int) -> None:
-        """Those before this instant were for nothing."""
+        """Those before this instant were for nothing, or are made now as they would have been."""
+        self._deletion.pass_over(before_ns)
         skipped = range(self._ticks.next_ns, before_ns, self._ticks.period_ns)
         if not len(skipped):
             return
         self._ticks.take(before_ns - 1)
         if not self._looks_later:
             return
+        at_ns, waited = self._arrears.waited[0], self._arrears.waited[1]
         for now_ns, touched in zip((*skipped, NEVER), self._snapshot.relive(skipped), strict=True):
             self._heed(touched)
-            if now_ns < NEVER and self._config.scale_down:
+            if now_ns == NEVER:
+                continue
+            if self._arrears.others or (len(at_ns) and 0 < at_ns.item(0) <= now_ns):
+                self._survey(waited[at_ns == now_ns], now_ns)
+            elif self._config.scale_down:
                 self._look(now_ns, NOTHING_KEPT)
 
     def run_once(self, now_ns: int) -> None:
@@ -191,15 +221,21 @@ class ClusterAutoscaler:
             self._is_as_seen = False
 
     def _scan(self, now_ns: int) -> None:
+        if self._survey(self._waiting(), now_ns) and now_ns >= self._no_down_before_ns:
+            self._shrink(now_ns)
+
+    def _survey(self, waiting: Ints, now_ns: int) -> bool:
+        """Ask for nodes, or else find out which nobody needs; whether some may go after that."""
         self._take_refusals(now_ns)
         counts = self._snapshot.counts()
         if self._is_halted(counts.unready, counts.there, now_ns):
-            return
-        plan = self._up.plan(self._asking(), now_ns, [*map(self._too_many, counts.unready_by_group, counts.by_group)])
-        if not self._grow(plan, now_ns) and self._config.scale_down:
-            self._look(now_ns, plan.kept)
-            if now_ns >= self._no_down_before_ns and not plan.too_early:
-                self._shrink(now_ns)
+            return False
+        unready = [*map(self._too_many, counts.unready_by_group, counts.by_group)]
+        plan = self._up.plan(self._asking(waiting), now_ns, unready)
+        if self._grow(plan, now_ns) or not self._config.scale_down:
+            return False
+        self._look(now_ns, plan.kept)
+        return not plan.too_early
 
     def _look(self, now_ns: int, kept: Kept) -> None:
         """Find out which nodes nobody needs."""
@@ -224,7 +260,7 @@ class ClusterAutoscaler:
 
     def _forget_failures(self, failing: set[int]) -> None:
         """A group all of whose nodes came has grown: the next failure is its first (upstream's updateScaleRequests)."""
-        upcoming = self._provider.upcoming()
+        upcoming = self._snapshot.upcoming()
         for group in [one for one in self._asked if one not in failing and not upcoming[one]]:
             if self._asked.pop(group) > 0:
                 self._backoff.succeeded(self._provider.groups[group].name)
@@ -243,9 +279,8 @@ class ClusterAutoscaler:
         config = self._config
         return unready > config.ok_unready and unready > there * config.max_unready_percent / 100
 
-    def _asking(self) -> Ints:
-        """int64[]: the pods that may ask for nodes: those that wait, and those that will as their node goes."""
-        rows = self._waiting()
+    def _asking(self, rows: Ints) -> Ints:
+        """int64[]: the pods that may ask for nodes: these, which wait, and those that will as their node goes."""
         displaced = self._deletion.displaced()
         if len(displaced):
             rows = np.concatenate([rows, displaced])

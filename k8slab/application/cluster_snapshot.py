@@ -73,6 +73,8 @@ class ClusterSnapshot:
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
         self._pods = PodsByNode(state)
         self._has_begun = False
+        # Nodes that joined after the instant that is being relived.
+        self._unseen: Ints = _NOBODY[0]
 
     def catch_up(self) -> Ints | None:
         """Take note of what was done since the last time; gives int64[], the nodes to which it was, some twice; None
@@ -103,13 +105,15 @@ class ClusterSnapshot:
         """
         record = self._read()
         self._grow()
-        if _NODE_ADDED in record.verb.tobytes():
-            self._read_nodes(record.node[record.verb == _NODE_ADDED], 0)
+        self._unseen = record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NOBODY[0]
         for first, stop in pairwise([0, *record.at_ns.searchsorted(instants).tolist(), len(record.verb)]):
             if first == stop:
                 yield None
                 continue
             part = record.part(first, stop)
+            if joined := part.verb.tobytes().count(_NODE_ADDED):
+                self._read_nodes(self._unseen[:joined], 0)
+                self._unseen = self._unseen[joined:]
             self._pods.move(part, self._free)
             nodes = part.node[part.node >= 0]
             kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
@@ -137,6 +141,13 @@ class ClusterSnapshot:
             there, unready = self._counts.tolist()
             self._counted = NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
         return self._counted
+
+    def upcoming(self) -> Ints:
+        """int64[G]: nodes that were asked for, and aren't there yet as far as it has seen."""
+        asked = self._provider.upcoming()
+        if not len(self._unseen):
+            return asked
+        return asked + np.bincount(self._provider.group_of()[self._unseen], minlength=len(asked))
 
     def nodes(self) -> Nodes:
         """What nodes have and what is free there, for kernels."""

@@ -13,6 +13,8 @@ from k8slab.domain.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
 _MANY: Final = frozenset((np.ndarray, list))
+# Of these, a scan that is made afterwards tells late.
+_BY_TIME: Final = ("events", "node_scaling")
 _IN_ORDER: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
 
 
@@ -47,11 +49,15 @@ class EventLog:
         return len(self._rows[table])
 
     def columns(self, table: str) -> dict[str, npt.NDArray[Any]]:
-        """The table as arrays by name, in the order the rows were told."""
-        return self.since(table, 0)
+        """The table as arrays by name, in the order the rows happened."""
+        told = self.since(table, 0)
+        if table not in _BY_TIME:
+            return told
+        order = told["time_ns"].argsort(kind="stable")
+        return {name: column[order] for name, column in told.items()}
 
     def since(self, table: str, first: int) -> dict[str, npt.NDArray[Any]]:
-        """The same of all rows but the first so many."""
+        """The same of all rows but the first so many, as they were told."""
         rows = self._rows[table][first:]
         width = len(TABLES[table])
         flat = list(chain.from_iterable(rows))

@@ -11,7 +11,7 @@ from k8slab.application.cluster_snapshot import ClusterSnapshot
 from k8slab.application.evictor import Evictor
 from k8slab.application.node_provider import NodeProviderPort
 from k8slab.application.running_pods import PodKinds
-from k8slab.domain.columns import Ints, Taint
+from k8slab.domain.columns import NEVER, Ints, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 
@@ -107,6 +107,25 @@ class NodeDeletion:
     def next_ns(self) -> int | None:
         """When something is due."""
         return self._next_ns
+
+    def acts_ns(self) -> int:
+        """Before this instant `proceed` does nothing, unless a pod of one of these nodes goes."""
+        times, found = self._times, NEVER
+        if not self._nodes:
+            return found
+        held = self._snapshot.held(np.array(self.gone())).tolist()
+        for one, staying, leaving in zip(self._nodes.values(), *held, strict=True):
+            waits = one.started and one.drained and (staying or leaving)
+            patient_ns = one.since_ns + min(times.delay_ns + times.refused_ns, times.most_ns) if waits else 0
+            found = min(found, max(one.next_ns, patient_ns))
+        return found
+
+    def pass_over(self, before_ns: int) -> None:
+        """Whenever it was due before this instant, it would have done nothing."""
+        if self._next_ns is not None and self._next_ns < before_ns:
+            for one in self._nodes.values():
+                one.next_ns = max(one.next_ns, before_ns + (one.next_ns - before_ns) % self._times.poll_ns)
+            self._look_for_next()
 
     def _look_for_next(self) -> None:
         # It is asked for several times an instant.

@@ -74,5 +74,8 @@ class NodeProviderPort(Protocol):
     def gives_up_ns(self, after_ns: int) -> int:
         """Until when `take_refusals` has nothing to tell, if it gives up after so long: 0 for now, NEVER for ever."""
 
+    def soonest_boots(self) -> Ints:
+        """int64[.]: of the next k + 1 nodes that are asked for, none boots for fewer ns; as far as that is known."""
+
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Take a node away, with the daemon sets' pods that are left on it."""

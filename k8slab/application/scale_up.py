@@ -20,9 +20,10 @@ from k8slab.domain.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.cluster_autoscaler.limiter import cluster_capacity_limit, min_limit
 from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.columns import Codes32, Ints
+from k8slab.domain.devices import counts_devices
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.kernels.course_columns import Upcoming
+from k8slab.kernels.course_columns import NONE_UPCOMING, Upcoming
 from k8slab.policies.policy import Policy
 from k8slab.policies.trying import fill_by_policy, pack_by_policy
 
@@ -97,6 +98,7 @@ class ScaleUp:
         self._choose = choose
         self._limits = limits
         self._young = young
+        self._has_devices = counts_devices(state.schema.names)
         self._rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
         self._node_shapes = [self._node_shape(group) for group in provider.groups]
         self._shapes: dict[int, PodShape] = {}
@@ -110,7 +112,8 @@ class ScaleUp:
         if not len(pod_rows):
             return _NO_PLAN
         pods, promised = self._without_promised(pod_rows)
-        pods = self._in_turn(pods)
+        # As int32 the lowest priority has no negative.
+        pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
         nodes = self._room_anyway(pods, self._fits.class_of(pods), promised)
         nowhere = nodes < 0
         there = (nodes < self._state.node_count) ^ nowhere
@@ -127,21 +130,11 @@ class ScaleUp:
     # -- who needs new nodes ------------------------------------------------------------
 
     def upcoming(self) -> Upcoming:
-        """The nodes that were asked for, and who may use them."""
+        """The nodes that were asked for, and who may use them; none where pods may wait for a device."""
+        if self._has_devices:
+            return NONE_UPCOMING
         fits = self._fits
-        return Upcoming(self._provider.upcoming(), self._rooms, fits.classes(), fits.request, fits.on_template)
-
-    def all_await_upcoming(self, pod_rows: Ints) -> bool:
-        """Whether a plan for these would be empty: all have room on upcoming nodes, and none on one that is there."""
-        if not np.count_nonzero(self._provider.upcoming()) or max(self._state.pod_nominated[pod_rows].tolist()) >= 0:
-            return False
-        pods = self._in_turn(pod_rows)
-        nodes: list[int] = self._room_anyway(pods, self._fits.class_of(pods), NOTHING_KEPT).tolist()
-        return min(nodes) >= self._state.node_count
-
-    def _in_turn(self, pods: Ints) -> Ints:
-        # As int32 the lowest priority has no negative.
-        return pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
+        return Upcoming(self._snapshot.upcoming(), self._rooms, fits.classes(), fits.request, fits.on_template)
 
     def _without_promised(self, pods: Ints) -> tuple[Ints, Kept]:
         """The others, and those that others make room for now: each comes to the node that it was promised."""
@@ -154,7 +147,7 @@ class ScaleUp:
 
     def _room_anyway(self, pods: Ints, classes: Codes32, promised: Kept) -> Ints:
         """int64[n]: where each has room on nodes that are there, or after them those that were asked for; else -1."""
-        coming = np.arange(len(self._provider.groups)).repeat(self._provider.upcoming())
+        coming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
         if self._slow(classes):
             groups, state = self._provider.groups, self._state
             templates = [groups[group].template for group in coming.tolist()]
@@ -200,7 +193,7 @@ class ScaleUp:
 
     def sizes(self) -> Ints:
         """int64[G]: nodes of each group, those asked for included."""
-        return self._provider.upcoming() + self._snapshot.counts().by_group
+        return self._snapshot.upcoming() + self._snapshot.counts().by_group
 
     def _most(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
         """How many nodes the group may get, and why it may get none."""
@@ -210,7 +203,7 @@ class ScaleUp:
         if group.limit is not None:
             alike = sum(int(sizes[k]) for k, other in enumerate(self._provider.groups) if other.kind == group.kind)
             room = min(room, group.limit - alike)
-        whole = self._snapshot.counts().there + sum(self._provider.upcoming().tolist())
+        whole = self._snapshot.counts().there + sum(self._snapshot.upcoming().tolist())
         of_cluster = cluster_capacity_limit(self._limits.max_nodes_total, whole)
         most = min_limit(self._limits.max_nodes_per_scale_up, of_cluster)
         if room < 1 or (group.all_or_nothing and room < group.max_size):

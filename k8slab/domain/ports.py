@@ -453,7 +453,7 @@ class ControllerPort(Protocol):
     One that sets `heeds_pods = False` is not woken by pods that merely come, are bound and
     succeed, though the state's version moves; long stretches of that may then be lived through at once.
     With `heeds_waiting = True` beside it is woken by pods that find no node, and such an instant isn't.
-    With `heeds_pods_on`, node rows, it is woken by pods that are bound to one of these.
+    With `heeds_pods_on`, node rows, it is woken by pods that are bound to one of these, or end there.
     One that sets `heeds_nodes = False` is not woken by nodes that join, but for those of whose labels and taints its
     `heeds_node`, if it has one, says so.
     """

@@ -17,6 +17,7 @@ from k8slab.kernels.course_columns import (
     BOUND,
     ENDED,
     JOINED,
+    Arrears,
     Batches,
     Course,
     Ends,
@@ -32,9 +33,9 @@ from k8slab.kernels.timers import pop, rise
 MAX = np.int64(2**63 - 1)
 # The counters of Desk.counts: rows told, ends and arrivals that are past, timers, nodes freed in this instant, pods
 # tried in it, pods that wait, the next sequence number, all tries, first refusals, nodes that came, those that grew
-# idle, the next look of Rounds.
+# idle, the next look of Rounds; of Arrears the nodes that may be asked for, the pods noted, when such a node may join.
 TOLD, PAST_ENDS, CAME, TIMERS, FREED, BATCH, WAITS, SEQUENCE, TRIES, REFUSED, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
-IDLE, LOOK_NS, COUNTERS = 11, 12, 13
+IDLE, LOOK_NS, ASKED, NOTED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
 # Where more wait, whoever looks around does it himself: he tries nodes once a class, not once a pod.
 FEW = 256
 
@@ -172,17 +173,32 @@ def _some_need_nodes(course, desk, line):
 
 
 @borrowing_kernel
+def _put_off(arrears, rows, line, count):
+    """Take note of who waits at the next look; False if that can't be made afterwards."""
+    count[ASKED] += count[WAITS] + arrears.others
+    if count[ASKED] > arrears.boot_ns.shape[0]:
+        return False
+    count[JOIN_NS] = min(count[JOIN_NS], count[LOOK_NS] + arrears.boot_ns[count[ASKED] - 1])
+    for i in range(count[WAITS]):
+        arrears.waited[0, count[NOTED]], arrears.waited[1, count[NOTED]] = count[LOOK_NS], rows[line[i]]
+        count[NOTED] += 1
+    return True
+
+
+@borrowing_kernel
 def _looked_until(limit_ns, course, desk, line):
-    """The next look up to this instant that isn't for nothing, MAX if there is none; those before are past."""
+    """When a look up to this instant must be made, or something comes of one; MAX for never. Those before are past."""
     rounds, count = course.rounds, desk.counts
-    if rounds.every_ns == 0 or count[LOOK_NS] > limit_ns:
-        return MAX
-    if count[IDLE] > 0 or _some_need_nodes(course, desk, line):
-        return count[LOOK_NS]
-    ahead_ns = limit_ns - count[LOOK_NS]
-    count[LOOK_NS] += (ahead_ns + rounds.every_ns - 1) // rounds.every_ns * rounds.every_ns
-    # A look in the very instant of something else goes step by step.
-    return count[LOOK_NS] if count[LOOK_NS] == limit_ns else MAX
+    while rounds.every_ns > 0 and count[LOOK_NS] <= min(limit_ns, count[JOIN_NS]):
+        # A look in the very instant of something else goes step by step.
+        if count[IDLE] > 0 or count[LOOK_NS] == limit_ns:
+            return count[LOOK_NS]
+        # After a look that was put off, nobody knows which nodes are upcoming.
+        may_ask = count[ASKED] > 0 or rounds.arrears.others > 0 or _some_need_nodes(course, desk, line)
+        if may_ask and not _put_off(rounds.arrears, course.pods.row, line, count):
+            return count[LOOK_NS]
+        count[LOOK_NS] += rounds.every_ns
+    return count[JOIN_NS]
 
 
 @borrowing_kernel
@@ -382,7 +398,7 @@ def _desk_for(course, told):
     everybody = course.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
     counts[WAITS], counts[SEQUENCE] = course.line.shape[0], course.sequence
-    counts[LOOK_NS] = course.rounds.next_ns
+    counts[LOOK_NS], counts[JOIN_NS] = course.rounds.next_ns, MAX
     return Desk(
         counts,
         np.empty((3, everybody), dtype=np.int64),
@@ -418,8 +434,8 @@ def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
     line        : int64[n + W]  the course's; then who waits now, counts[WAITS]
     refused_ns, refused : int64[n]  filled, counts[REFUSED] rows: who was refused for the first time, and when
     """
-    before_ns, at_ns, pods, ends, waiting, first, rules, joins, (looks, batches, upcoming) = plain
-    rounds = Rounds(*looks, Batches(*batches), Upcoming(*upcoming))
+    before_ns, at_ns, pods, ends, waiting, first, rules, joins, (looks, batches, upcoming, arrears) = plain
+    rounds = Rounds(*looks, Batches(*batches), Upcoming(*upcoming), Arrears(*arrears))
     course = Course(before_ns, at_ns, Pods(*pods), Ends(*ends), waiting, first, Rules(*rules), Joins(*joins), rounds)
     return _live(course, Board(*table), rows, draws, Told(*to_tell), line, refused_ns, refused)
 

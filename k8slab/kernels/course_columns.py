@@ -123,6 +123,23 @@ NONE_UPCOMING: Final = Upcoming(
 )
 
 
+class Arrears(NamedTuple):
+    """Looks that may ask for nodes, one a pod at the most, and are made afterwards: before any of those can join.
+
+    boot_ns : int64[M]     of the next k + 1 nodes that are asked for, none joins sooner after that. No more may be
+    others  : how many pods ask at each look beside those that wait
+    waited  : int64[2, M]  written: of each such look its instant and the row of who waited, in their order; then as
+                           it was
+    """
+
+    boot_ns: Ints
+    others: int
+    waited: Ints
+
+
+NO_ARREARS: Final = Arrears(_NONE, 0, _NONE.reshape(2, 0))
+
+
 class Rounds(NamedTuple):
     """A loop that looks around every so often, and finds nothing to do while no node grows idle and all who wait have
     room on `upcoming` nodes, by first fit.
@@ -134,6 +151,7 @@ class Rounds(NamedTuple):
                             below 0 for one that doesn't matter. One that comes is idle. Empty where no node does matter
     shared    : int64[.]    rows of resources
     batches   : a course ends before one is closed, or opened by the loop itself
+    arrears   : a course goes on over these looks as well
     """
 
     next_ns: int
@@ -143,6 +161,7 @@ class Rounds(NamedTuple):
     shared: Ints
     batches: Batches = NO_BATCHES
     upcoming: Upcoming = NONE_UPCOMING
+    arrears: Arrears = NO_ARREARS
 
 
 NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _NONE)
@@ -179,7 +198,7 @@ class Course(NamedTuple):
     def plain(self) -> tuple[object, ...]:
         """As plain tuples, whose type numba finds five times as fast: of others it reads all names at each call."""
         before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds = self
-        looks = rounds[:-2], rounds.batches[:], rounds.upcoming[:]
+        looks = rounds[:-3], rounds.batches[:], rounds.upcoming[:], rounds.arrears[:]
         return before_ns, at_ns, pods[:], ends[:], line, sequence, rules[:], joins[:], looks
 
 

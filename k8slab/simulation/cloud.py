@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -25,6 +25,7 @@ from k8slab.simulation.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
 _AHEAD: Final = 64
+_FORESEEN: Final = 256
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
 TOO_LATE: Final = "the node hasn't come in time"
 
@@ -56,15 +57,21 @@ class _Dice:
         self._boot = as_distribution(group.instance_type.boot)  # type: ignore[arg-type]  # a mapping no more
         self._failure = group.instance_type.launch_failure
         self._rng = rng
-        self._ready: list[tuple[int, bool]] = []
+        self._boot_ns: Ints = np.zeros(0, dtype=np.int64)
+        self._refused = np.zeros(0, dtype=np.bool_)
 
     def take(self) -> tuple[int, bool]:
         """How long the next launch boots, and whether it is refused."""
-        if not self._ready:
-            boot = self._boot.draw(_AHEAD, self._rng).tolist()
-            refused = (self._rng.random(_AHEAD) < self._failure).tolist()
-            self._ready = list(zip(boot, refused, strict=True))[::-1]
-        return self._ready.pop()
+        found = self.boots(1).item(), self._refused.item(0)
+        self._boot_ns, self._refused = self._boot_ns[1:], self._refused[1:]
+        return found
+
+    def boots(self, count: int) -> Ints:
+        """int64[count]: how long the next launches boot."""
+        while len(self._boot_ns) < count:
+            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_AHEAD, self._rng)])
+            self._refused = np.concatenate([self._refused, self._rng.random(_AHEAD) < self._failure])
+        return self._boot_ns[:count]
 
 
 class Cloud:
@@ -94,6 +101,7 @@ class Cloud:
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
         self._refused: list[Refusal] = []
         self._order = 0
+        self._soonest: Ints | None = None
         self.leases: list[Lease] = []
         self._of_node: dict[int, Lease] = {}
         self._group_of = self._first_groups()
@@ -139,7 +147,7 @@ class Cloud:
 
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Ask for nodes: each boots for its time, or is refused at once; cluster-autoscaler learns that later."""
-        refused, leases = 0, []
+        refused, leases, self._soonest = 0, [], None
         for _ in range(count):
             boot_ns, fails = self._dice[group].take()
             if fails:
@@ -174,6 +182,12 @@ class Cloud:
         if self._refused:
             return 0
         return min((lease.launched_ns + after_ns for _, _, lease in self._booting), default=NEVER)
+
+    def soonest_boots(self) -> Ints:
+        """int64[.]: of the next k + 1 nodes that are asked for, none boots for fewer ns."""
+        if self._soonest is None:
+            self._soonest = np.minimum.accumulate(reduce(np.minimum, [dice.boots(_FORESEEN) for dice in self._dice]))
+        return self._soonest
 
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Take a node away, with the pods of daemon sets that are on it, and whoever else is left there."""

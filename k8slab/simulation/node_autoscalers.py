@@ -167,11 +167,12 @@ class ClusterAutoscaler:
         if isinstance(world.calendar.leaper, Stretch):
             world.calendar.leaper.let_join(cloud)
         world.parts["cloud"] = cloud
-        return ClusterAutoscalerLoop(
+        loop: ClusterAutoscalerLoop = ClusterAutoscalerLoop(
             world.state, cloud, world.sink, world.policy, waiting=lambda: world.scheduler.waiting_rows,
-            choose=self._chooser(cloud, world), running=running, evictor=evictor, budgets=budgets,
+            choose=self._chooser(cloud, world, lambda: loop.nodes), running=running, evictor=evictor, budgets=budgets,
             config=self.config(), name=self.name,
         )  # fmt: skip
+        return loop
 
     def _ranked(self) -> dict[int, tuple[str, ...]]:
         found = {}
@@ -189,14 +190,16 @@ class ClusterAutoscaler:
             found[number] = tuple(patterns)
         return found
 
-    def _chooser(self, cloud: Cloud, world: World) -> Callable[[Options], ExpansionOption | None]:
+    def _chooser(
+        self, cloud: Cloud, world: World, nodes: Callable[[], int]
+    ) -> Callable[[Options], ExpansionOption | None]:
         rng = world.streams.generator(f"expander/{self.name}")
         filters: dict[str, Callable[[Options], list[ExpansionOption]]] = {
             "least-waste": expanders.least_waste,
             "most-pods": expanders.most_pods,
             "least-nodes": expanders.least_nodes,
             "priority": lambda options: expanders.priority(options, self._ranked()),
-            "price": lambda options: expanders.price(options, _pricing(options, cloud, world)),
+            "price": lambda options: expanders.price(options, _pricing(options, cloud, nodes())),
         }
         chain = Chain[ExpansionOption](
             [filters[name] for name in self.expander if name != "random"],
@@ -235,14 +238,14 @@ def groups_of(
     return tuple(found)
 
 
-def _pricing(options: Options, cloud: Cloud, world: World) -> Pricing:
+def _pricing(options: Options, cloud: Cloud, there: int) -> Pricing:
     nodes = {group.name: group.price_per_hour for group in cloud.groups}
     pods = {
         name: _asked(shape.cpu_milli, shape.memory_bytes)
         for option in options
         for name, shape in zip(option.pods, option.pod_shapes, strict=True)
     }
-    preferred = expanders.preferred_node_cores(int(world.state.node_alive.sum()))
+    preferred = expanders.preferred_node_cores(there)
     return Pricing(nodes, pods, _asked(500, 500 * 2**20), preferred * 1000)
 
 

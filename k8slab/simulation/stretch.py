@@ -118,12 +118,13 @@ class Stretch:
         due = [one.next_ns(now_ns) for one in beside]
         for one in beside:
             before_ns = one.look_ahead(now_ns, before_ns)
-        ends, before_ns = self._ends(before_ns)
+        ends, before_ns = self._ends(before_ns, heeded)
         if len(at) and at.item(-1) >= before_ns:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
         joining = [one for one in joining if one.at_ns < before_ns]
-        if len(rows) or len(ends.row) or joining:
+        some_ask = rounds is not None and rounds.every_ns > 0 and (self._scheduler.waiting or rounds.arrears.others)
+        if len(rows) or len(ends.row) or joining or some_ask:
             pods, scheduler = self._pods(rows, some_may_wait), self._scheduler
             course = Course(
                 before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
@@ -183,13 +184,15 @@ class Stretch:
             before_ns = min(before_ns, waiting_ns, self._kubelets.foreseen(rows, at))
         return at, rows, before_ns
 
-    def _ends(self, before_ns: int) -> tuple[Ends, int]:
+    def _ends(self, before_ns: int, heeded: Collection[int]) -> tuple[Ends, int]:
         """The next that end, taken from the kubelets, and the instant before which they may be lived through."""
         (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
         if self._has_devices:
             before_ns = int(at_ns[self._minds_devices(rows)].min(initial=before_ns))
-        kind = np.zeros(len(rows), dtype=np.int64)
-        return Ends(at_ns, rows, kind, self._state.pod_node[rows].astype(np.int64)), before_ns
+        nodes = self._state.pod_node[rows].astype(np.int64)
+        if heeded and not set(heeded).isdisjoint(nodes.tolist()):
+            before_ns = int(at_ns[np.isin(nodes, [*heeded])].min(initial=before_ns))
+        return Ends(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
 
     def _pods(self, coming: Ints, some_may_wait: bool) -> Pods:
         """These who come, and those who wait."""
