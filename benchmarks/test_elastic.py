@@ -174,12 +174,12 @@ def living_and_autoscaled() -> Simulation:
 
 
 def test_the_week_with_all_loops_on(record_property):
-    """WEEK_S is wanted; README has what was measured."""
-    _, run = timed(living_and_autoscaled(), 7, record_property)
+    seconds, run = timed(living_and_autoscaled(), 7, record_property)
     assert run.metrics["nodes_launched"][0] > 7_000
     assert run.metrics["nodes_removed"][0] > 4_000
     assert {"restart", "evict", "drain"} <= set(run.frames.healing["action"])
     assert run.frames.scaling["workload"].nunique() == 200
+    assert seconds < WEEK_S
 
 
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
