@@ -110,8 +110,9 @@ def told(simulation: Simulation) -> dict[str, list[str]]:
     world = run._world
     world.state.check()
     tables = {"journal": world.state.journal.columns(), **{name: world.sink.columns(name) for name in TABLES}}
-    # They are written down when they are drawn, and put in order for the frame.
-    tables["faults"] = dict(run.frames.faults.items())
+    # Those of nodes are written down when they are drawn, sooner or later among those of pods.
+    order = (tables["faults"]["pod_row"] >= 0).argsort(kind="stable")
+    tables["faults"] = {name: column[order] for name, column in tables["faults"].items()}
     tables["autoscaling"] = dict(run.frames.autoscaling.items())
     return {
         name: [*map(repr, zip(*(column.tolist() for column in columns.values()), strict=True))]

@@ -197,7 +197,8 @@ class ClusterAutoscaler:
             self._heed(touched)
             if now_ns == NEVER:
                 continue
-            if self._arrears.others or (len(at_ns) and 0 < at_ns.item(0) <= now_ns):
+            some_have_asked = len(at_ns) and 0 < at_ns.item(0) <= now_ns
+            if self._arrears.others or some_have_asked:
                 self._survey(waited[at_ns == now_ns], now_ns)
             elif self._config.scale_down:
                 self._look(now_ns, NOTHING_KEPT)

@@ -211,7 +211,8 @@ class ArrayRules:
     ) -> None:
         """As `decide`, for pods whose use is known by these sources; `pods` is room for those that are looked at."""
         columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict
-        self._sync_sampled(now_ns, rows, owners, *[each[:] for each in columns])
+        plain_tuples = [each[:] for each in columns]
+        self._sync_sampled(now_ns, rows, owners, *plain_tuples)
 
     def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
         if not written:

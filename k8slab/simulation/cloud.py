@@ -24,8 +24,8 @@ from k8slab.simulation.instance_types import GROUP_LABEL, NodeGroup, check_group
 from k8slab.simulation.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
-_AHEAD: Final = 64
-_FORESEEN: Final = 256
+_DRAWN_AT_ONCE: Final = 64
+_BOOTS_FORESEEN: Final = 256
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
 TOO_LATE: Final = "the node hasn't come in time"
 
@@ -69,8 +69,8 @@ class _Dice:
     def boots(self, count: int) -> Ints:
         """int64[count]: how long the next launches boot."""
         while len(self._boot_ns) < count:
-            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_AHEAD, self._rng)])
-            self._refused = np.concatenate([self._refused, self._rng.random(_AHEAD) < self._failure])
+            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_DRAWN_AT_ONCE, self._rng)])
+            self._refused = np.concatenate([self._refused, self._rng.random(_DRAWN_AT_ONCE) < self._failure])
         return self._boot_ns[:count]
 
 
@@ -186,7 +186,8 @@ class Cloud:
     def soonest_boots(self) -> Ints:
         """int64[.]: of the next k + 1 nodes that are asked for, none boots for fewer ns."""
         if self._soonest is None:
-            self._soonest = np.minimum.accumulate(reduce(np.minimum, [dice.boots(_FORESEEN) for dice in self._dice]))
+            boots = [dice.boots(_BOOTS_FORESEEN) for dice in self._dice]
+            self._soonest = np.minimum.accumulate(reduce(np.minimum, boots))
         return self._soonest
 
     def terminate(self, node_row: int, now_ns: int) -> None:
