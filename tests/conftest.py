@@ -17,11 +17,11 @@ os.environ["MPLBACKEND"] = "Agg"
 # Another worker has the other core: long runs that nobody told how many processes to take stay in this one.
 os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
 
-# A kernel's first call compiles it, which takes longer than any deadline. CI draws the same
-# cases at each run, so that a red run is red again, and hypothesis' usual hundred of them;
-# a developer's run draws new ones, and fewer: it is made many times a day.
-settings.register_profile("developer", deadline=None, max_examples=20)
-settings.register_profile("ci", deadline=None, derandomize=True, database=None, print_blob=True)
+# No deadline: a kernel's first call compiles it. The default and CI profiles draw the same examples in every run.
+# `--hypothesis-profile=random` searches for new failures.
+settings.register_profile("developer", deadline=None, derandomize=True, database=None, max_examples=20)
+settings.register_profile("ci", deadline=None, derandomize=True, database=None, max_examples=100, print_blob=True)
+settings.register_profile("random", deadline=None, derandomize=False, max_examples=1000, print_blob=True)
 settings.load_profile("ci" if os.environ.get("CI") else "developer")
 
 
@@ -60,26 +60,7 @@ class _Doctests:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Looks for doctests where there are some; and workers save compiled kernels one after another.
-
-    numba picks a free file name and then writes it: of two processes that save two signatures of one
-    kernel in the same moment, both might pick the same, and one would later run the other's code.
-    """
     config.pluginmanager.register(_Doctests())
-    if not hasattr(config, "workerinput"):
-        return
-    import fcntl
-
-    from numba.core.caching import IndexDataCacheFile
-
-    save = IndexDataCacheFile.save
-
-    def save_alone(self: Any, key: Any, data: Any) -> None:
-        with Path(self._cache_path, ".lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            save(self, key, data)
-
-    IndexDataCacheFile.save = save_alone
 
 
 @pytest.fixture(autouse=True)

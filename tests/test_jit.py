@@ -16,7 +16,7 @@ from numba import version_info
 from numba.core.errors import TypingError
 
 import k8slab
-from k8slab.kernels import _compiling, _jit
+from k8slab.kernels import _compiling, _jit, _sources
 from k8slab.kernels._jit import borrowing_kernel, kernel
 
 INNER = """
@@ -59,12 +59,12 @@ def write(package: Path, name: str, text: str) -> None:
     (package / "kernels" / f"{name}.py").write_text(text)
 
 
-def ask(package: Path, **folders: Path) -> list[str]:
+def ask(package: Path, setup: str = "", **folders: Path) -> list[str]:
     """What a process of its own prints: that it compiles, if it does, and the answer."""
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("NUMBA_CACHE_DIR", None)
     environment |= {name: str(path) for name, path in folders.items()}
-    command = [sys.executable, "-c", ASK]
+    command = [sys.executable, "-c", setup + ASK]
     run = subprocess.run(command, env=environment, cwd=package.parent, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
     return run.stdout.split()
@@ -101,18 +101,82 @@ def test_only_the_files_that_a_kernel_imports_count(package, importing):
     files = {path.name for path in stamped(package, "middle")}
     assert {"middle.py", "outer.py", "inner.py"} < files
     write(package, "other", INNER.format(9))
-    assert ("other.py" in {path.name for path in stamped(package, "middle")}) == importing.startswith("from .")
+    assert "other.py" not in {path.name for path in stamped(package, "middle")}
 
 
 def stamped(package, name):
-    """The files that a kernel's place on disk hangs on."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(_jit, "__file__", str(package / "kernels" / "_jit.py"))
-        _jit._named_in.cache_clear()
-        try:
-            return _jit._reached_from(package / "kernels" / f"{name}.py")
-        finally:
-            _jit._named_in.cache_clear()
+    return _sources.dependencies(package / "kernels" / f"{name}.py", package / "kernels")
+
+
+@pytest.mark.parametrize(
+    "importing",
+    [
+        "from k8slab.kernels.a.b.deep import times",
+        "from k8slab.kernels.a.b import (  # (a comment)\n    deep as d,\n)",
+        "import numpy, k8slab.kernels.a.b.deep",
+        "from .b import deep",
+        "from ..a.b.deep import times",
+        "from k8slab.kernels.a import times",
+    ],
+)
+def test_cache_key_follows_imports_into_subpackages(package, importing):
+    (package / "kernels" / "a" / "b").mkdir(parents=True)
+    write(package, "a/__init__", "from .b.deep import times")
+    write(package, "a/b/deep", "from ... import inner")
+    write(package, "a/top", importing)
+    names = {path.name for path in stamped(package, "a/top")}
+    assert {"top.py", "deep.py", "inner.py", Path(_jit.__file__).name} < names
+    assert "outer.py" not in names
+
+
+def _double(x):
+    return 2 * x
+
+
+@pytest.fixture
+def cache_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr("numba.core.config.CACHE_DIR", str(tmp_path))
+    return tmp_path
+
+
+def doubled(value):
+    """The result from a new dispatcher, and whether it came from the cache."""
+    double = kernel(_double)
+    return double(value), bool(double.stats.cache_hits)
+
+
+@pytest.mark.parametrize("suffix", ["nbi", "nbc"])
+@pytest.mark.parametrize("damage", ["empty", "truncated", "zeroed"])
+def test_damaged_cache_file_costs_one_recompile(cache_folder, suffix, damage):
+    assert doubled(21) == (42, False)
+    (file,) = cache_folder.rglob(f"*.{suffix}")
+    data = file.read_bytes()
+    half = len(data) // 2
+    damaged = {"empty": b"", "truncated": data[:half], "zeroed": data[:half] + bytes(200) + data[half + 200 :]}
+    file.write_bytes(damaged[damage])
+    assert [doubled(21), doubled(21)] == [(42, False), (42, True)]
+
+
+def test_code_for_another_signature_is_never_run(cache_folder):
+    doubled(21), doubled(0.25)
+    for_int, for_float = sorted(cache_folder.rglob("*.nbc"))
+    for_float.write_bytes(for_int.read_bytes())
+    assert doubled(0.25) == (0.5, False)
+
+
+def test_failed_cache_write_never_leaves_stale_code(package):
+    pytest.importorskip("resource")
+    assert ask(package) == ["compiling", "41"]
+    write(package, "inner", INNER.format(3))
+    # The index fits within this limit, and the machine code does not.
+    limit = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (3000, 3000))"
+    assert ask(package, limit) == ["compiling", "61"]
+    assert ask(package) == ["compiling", "61"]
+
+
+def test_kernels_compile_without_numbas_cache_internals(monkeypatch):
+    monkeypatch.setitem(sys.modules, "k8slab.kernels._cache", None)
+    assert doubled(21) == (42, False)
 
 
 # -- kernels that call kernels ------------------------------------------------------------

@@ -2,18 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 from collections.abc import Callable
-from functools import cache
-from pathlib import Path
 from typing import Any, Final
 
 from numba import njit, version_info
-from numba.core.caching import FunctionCache, IndexDataCacheFile, NullCache
-from numba.core.options import DefaultOptions
-
-from k8slab.kernels import _compiling
 
 _COUNTS: Final = "_nrt"
 _INLINED: Final = "forceinline"
@@ -49,15 +41,20 @@ def inlined_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False) -> Callable[..., Any]:
-    # Told in all cases, as a kernel would else take it from the one that calls it.
-    told = {_COUNTS: counts, _INLINED: inlined}
-    option = {name: value for name, value in told.items() if hasattr(DefaultOptions, name)}
-    compiled = _dispatcher(function, {"error_model": "numpy", "nogil": True, **option}, version_info.short)
+    options: dict[str, Any] = {"error_model": "numpy", "nogil": True}
     try:
-        compiled._cache = _KernelCache(function)
-    except RuntimeError:
-        # No folder can be written, not even the user's own: compile in each process then.
-        compiled._cache = _NoCache()
+        from numba.core.options import DefaultOptions
+
+        from k8slab.kernels._cache import cache_for
+    except ImportError:
+        # A numba that has moved these internals still compiles the kernel, once per process.
+        compiled = njit(**options)(function)
+    else:
+        # Always set explicitly: otherwise a kernel inherits these options from its caller.
+        private = {_COUNTS: counts, _INLINED: inlined}
+        options |= {name: value for name, value in private.items() if hasattr(DefaultOptions, name)}
+        compiled = _dispatcher(function, options, version_info.short)
+        compiled._cache = cache_for(function)
     dispatcher: Callable[..., Any] = compiled
     return dispatcher
 
@@ -68,61 +65,3 @@ def _dispatcher(function: Callable[..., Any], options: dict[str, Any], version: 
     from k8slab.kernels._calling import Kernel
 
     return Kernel(function, options)
-
-
-@cache
-def _stamp(file: Path) -> str:
-    """A hash of all that compiled code from a kernel's file may hold."""
-    texts = (b"%s\0%s" % (each.name.encode(), each.read_bytes()) for each in sorted(_reached_from(file)))
-    return hashlib.sha256(b"\0".join(texts)).hexdigest()
-
-
-def _reached_from(file: Path) -> set[Path]:
-    """A kernel's file, all kernel files that it names, and that these name; and how they are compiled."""
-    found, known = [file], {file, *Path(__file__).parent.glob("_*.py")}
-    while found:
-        more = _named_in(found.pop()) - known
-        known |= more
-        found += more
-    return known
-
-
-@cache
-def _named_in(file: Path) -> frozenset[Path]:
-    """The kernel files that a file imports, and maybe some that it only speaks of."""
-    folder, text = Path(__file__).parent, file.read_text(encoding="utf-8")
-    if re.search(r"^\s*from\s+\.", text, re.MULTILINE):
-        return frozenset(folder.glob("*.py"))
-    imported = re.findall(r"from\s+k8slab\.kernels\s+import\s+(\([^)]*\)|[^\n]*)", text)
-    names = {*re.findall(r"k8slab\.kernels\.(\w+)", text), *re.findall(r"\w+", " ".join(imported))}
-    return frozenset(path for name in names if (path := folder / f"{name}.py").exists())
-
-
-class _KernelCache(FunctionCache):
-    """numba's cache on disk, valid for as long as the kernel's file and those that it imports are as they were.
-
-    numba's own looks at the function's file alone; but what was compiled from it holds the
-    kernels that it calls, which may stand in other files. Kernels import nothing but numpy, numba
-    and kernels, so no other file of the package counts.
-    """
-
-    def __init__(self, function: Callable[..., Any]) -> None:
-        super().__init__(function)
-        base = self._impl.filename_base
-        stamp = (self._impl.locator.get_source_stamp(), _stamp(Path(function.__code__.co_filename)))
-        self._cache_file = IndexDataCacheFile(cache_path=self._cache_path, filename_base=base, source_stamp=stamp)
-
-    def load_overload(self, sig: Any, target_context: Any) -> Any:
-        """What was compiled for these types; None, after the listener is told, if it has yet to be."""
-        found = super().load_overload(sig, target_context)
-        if found is None:
-            _compiling.tell()
-        return found
-
-
-class _NoCache(NullCache):
-    """Keeps nothing."""
-
-    def load_overload(self, sig: Any, target_context: Any) -> None:
-        """Nothing; the listener is told."""
-        _compiling.tell()

@@ -1,0 +1,59 @@
+"""Find and hash the source files that a kernel's machine code depends on.
+
+Compiled code contains the kernels that it calls, so a cache entry is valid only while every imported kernel module
+is unchanged. Kernels import only NumPy, numba and other kernels, so no other file of the package matters.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+_KERNELS: Final = Path(__file__).parent
+_PACKAGE: Final = "k8slab.kernels"
+# Every process reads these files at start-up, and a regular expression is much cheaper than parsing them.
+_IMPORT: Final = re.compile(r"^[ \t]*(?:from\s+([\w.]+)\s+)?import\s+(\([^)]*\)|(?:\\\n|[^\n])*)", re.MULTILINE)
+
+
+@cache
+def source_hash(file: Path) -> str:
+    """Hash a kernel module, the kernel modules that it imports, and the compiler set-up."""
+    texts = (b"%s\0%s" % (path.name.encode(), path.read_bytes()) for path in sorted(dependencies(file)))
+    return hashlib.sha256(b"\0".join(texts)).hexdigest()
+
+
+def dependencies(file: Path, root: Path = _KERNELS) -> set[Path]:
+    """Return `file` and all modules of the kernel package at `root` that it imports, directly or not."""
+    pending, found = [file], {file}
+    while pending:
+        new = _imported_by(pending.pop(), root) - found
+        found |= new
+        pending += new
+    return found
+
+
+@cache
+def _imported_by(file: Path, root: Path) -> frozenset[Path]:
+    code = re.sub(r"#.*", "", file.read_text(encoding="utf-8"))
+    modules = set()
+    for parent, names in _IMPORT.findall(code):
+        prefix = f"{parent}." if parent.strip(".") else parent
+        modules |= {parent, *(prefix + name for name in re.findall(r"[\w.]+", names))}
+    return frozenset(path for module in modules if (path := _module_file(module, file, root)))
+
+
+def _module_file(module: str, importer: Path, root: Path) -> Path | None:
+    """Return the file of a kernel module or subpackage, or None for any other name."""
+    name = module.lstrip(".")
+    if level := len(module) - len(name):
+        base = importer.parents[level - 1].joinpath(*name.split("."))
+    elif name.startswith(f"{_PACKAGE}."):
+        base = root.joinpath(*name.removeprefix(_PACKAGE).split("."))
+    else:
+        return None
+    if base == root:  # its __init__ only lists modules for lazy loading
+        return None
+    return next((path for path in (base / "__init__.py", base.with_suffix(".py")) if path.is_file()), None)
