@@ -27,6 +27,8 @@ ROOT = PACKAGE.parent
 LAYERS: dict[str, set[str]] = {
     "errors": set(),
     "units": set(),
+    "limits": set(),
+    "files": set(),
     "kernels": set(),
     "domain": set(),
     "state": {"domain", "kernels"},
@@ -40,8 +42,8 @@ LAYERS: dict[str, set[str]] = {
 LAYERS["simulation"] = {*LAYERS["facade"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
-EVERYTHING = {"cli", "cli_raft", "cli_reproduce", "cli_simulate", "raft", "__init__", "__main__"}
-FREE_FOR_ALL = {"errors", "units"}
+EVERYTHING = {"cli", "raft", "__init__", "__main__"}
+FREE_FOR_ALL = {"errors", "units", "limits", "files"}
 # A plot knows the result that it draws: when called, or for the type checker.
 WHEN_CALLED = {("analysis", "experiments"), ("simulation", "analysis")}
 
@@ -51,16 +53,14 @@ THIRD_PARTY: dict[str, set[str]] = {
     "experiments": {"pandas", "scipy", "matplotlib", "rich", "loky"},
     "analysis": {"pandas", "scipy", "matplotlib", "jinja2"},
     "cli": {"typer", "rich"},
-    "cli_raft": {"typer", "rich"},
-    "cli_reproduce": {"typer", "rich"},
-    "cli_simulate": {"typer", "rich"},
+    "files": {"yaml", "filelock"},
 }
 # Third-party packages that any layer but the pure ones may load inside a function.
-WITHIN_FUNCTIONS = {"numba", "pandas", "scipy", "matplotlib", "rich", "IPython"}
+WITHIN_FUNCTIONS = {"yaml", "filelock", "numba", "pandas", "scipy", "matplotlib", "rich", "IPython"}
 PURE = {"kernels", "domain"}
 # Extras: pip install k8slab does not bring them. Only where called, never in the core or the facade. (policies:
 # a profile may be written in YAML.)
-EXTRAS = {"pyarrow", "yaml", "ipywidgets"}
+EXTRAS = {"pyarrow", "ipywidgets"}
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
 
 CLOCKS = {"infrastructure/clocks.py"}

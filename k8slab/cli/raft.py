@@ -8,12 +8,12 @@ import typer
 from rich.console import Console
 from rich.markup import escape
 
-raft = typer.Typer(name="raft", no_args_is_help=True, rich_markup_mode="rich", help="Put the Raft core under faults.")
+raft_app = typer.Typer(name="raft", no_args_is_help=True, rich_markup_mode="rich", help="Test Raft under faults.")
 
 
-@raft.callback()
+@raft_app.callback()
 def _raft() -> None:
-    """Put the Raft core under faults."""
+    """Test Raft under faults."""
 
 
 def soak_command(

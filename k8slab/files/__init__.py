@@ -1,0 +1,1 @@
+"""Reading and writing files: text decoding, documents, tables and atomic output."""
