@@ -14,8 +14,8 @@ import pytest
 
 from k8slab import Cluster, Workload
 from k8slab.datasets import ZONE
-from k8slab.datasets.kubernetes_dump import ApiObject
-from k8slab.datasets.kubernetes_requests import pod_request
+from k8slab.datasets.kubernetes.dump import ApiObject
+from k8slab.datasets.kubernetes.requests import pod_request
 from k8slab.domain.columns import Taint, Toleration
 from k8slab.errors import InputError, QuantityError
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from k8slab.datasets.kubernetes_pods import template_spec
+from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PodSpec

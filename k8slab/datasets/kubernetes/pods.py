@@ -6,9 +6,9 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
-from k8slab.datasets.kubernetes_devices import pod_gpus
-from k8slab.datasets.kubernetes_dump import ApiObject, Fields
-from k8slab.datasets.kubernetes_requests import (
+from k8slab.datasets.kubernetes.devices import pod_gpus
+from k8slab.datasets.kubernetes.dump import ApiObject, Fields
+from k8slab.datasets.kubernetes.requests import (
     Amounts,
     assumed,
     is_sidecar,

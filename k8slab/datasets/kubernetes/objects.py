@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from k8slab.datasets.kubernetes_dump import API_VERSIONS, ApiObject, Dump
+from k8slab.datasets.kubernetes.dump import API_VERSIONS, ApiObject, Dump
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
 from k8slab.domain.api_parsing import equality_of, selector_of
 from k8slab.domain.disruption import BudgetSpec

@@ -10,7 +10,7 @@ from collections.abc import Container, Mapping
 from fractions import Fraction
 from typing import Final, TypeAlias
 
-from k8slab.datasets.kubernetes_dump import ApiObject, Exact, Fields
+from k8slab.datasets.kubernetes.dump import ApiObject, Exact, Fields
 from k8slab.domain.pod_spec import Adjustment
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from k8slab.datasets.kubernetes_dump import ApiObject, Dump
+from k8slab.datasets.kubernetes.dump import ApiObject, Dump
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.api_parsing import whole_of
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from k8slab.datasets.kubernetes_dump import ApiObject
+from k8slab.datasets.kubernetes.dump import ApiObject
 from k8slab.domain.moving import (
     DELETION_COST,
     DO_NOT_DISRUPT,

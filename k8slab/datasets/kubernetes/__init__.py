@@ -8,11 +8,11 @@ from typing import Final, Literal
 import numpy as np
 
 from k8slab.datasets.cluster import Cluster
-from k8slab.datasets.kubernetes_devices import check_gpu_index, gpu_labels, node_gpus
-from k8slab.datasets.kubernetes_dump import ApiObject, Dump, Source, uncollected
-from k8slab.datasets.kubernetes_moving import moving_labels
-from k8slab.datasets.kubernetes_objects import api_objects
-from k8slab.datasets.kubernetes_pods import (
+from k8slab.datasets.kubernetes.devices import check_gpu_index, gpu_labels, node_gpus
+from k8slab.datasets.kubernetes.dump import ApiObject, Dump, Source, uncollected
+from k8slab.datasets.kubernetes.moving import moving_labels
+from k8slab.datasets.kubernetes.objects import api_objects
+from k8slab.datasets.kubernetes.pods import (
     DEFAULT_SCHEDULER,
     PodReader,
     Said,
@@ -25,8 +25,8 @@ from k8slab.datasets.kubernetes_pods import (
     started_ns,
     waits,
 )
-from k8slab.datasets.kubernetes_priorities import prioritized
-from k8slab.datasets.kubernetes_requests import Amounts, counts, whole_amount
+from k8slab.datasets.kubernetes.priorities import prioritized
+from k8slab.datasets.kubernetes.requests import Amounts, counts, whole_amount
 from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes, Ints, Names, Taint, Taints
 from k8slab.domain.devices import device_capacity

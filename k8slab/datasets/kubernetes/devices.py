@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from k8slab.datasets.kubernetes_dump import ApiObject, Fields
-from k8slab.datasets.kubernetes_requests import Amounts
+from k8slab.datasets.kubernetes.dump import ApiObject, Fields
+from k8slab.datasets.kubernetes.requests import Amounts
 from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, SPEC_LABEL, WHOLE
 from k8slab.domain.resources import GPU
 from k8slab.errors import InputError
