@@ -57,6 +57,10 @@ class InputError(K8slabError, ValueError):
     """What was handed in can't be used; the message says what was found and what is wanted."""
 
 
+class InputWarning(UserWarning):
+    """A part of the input was skipped, changed or is not modeled."""
+
+
 class QuantityError(InputError):
     """A text that is no Kubernetes quantity."""
 

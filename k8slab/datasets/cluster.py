@@ -16,6 +16,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.columns import NOT_STARTED, Codes, Ints, Names, Taints
 from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, asked_units
+from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
@@ -51,6 +52,7 @@ class Cluster:
     objects     : namespaces, services, controllers and disruption budgets
     source      : where it comes from, in a sentence
     arrays      : name -> [N]  a user's own numbers about the nodes, for plug-ins
+    notices     : what was skipped or is not modeled in the input; not part of the content hash
     """
 
     schema: ResourceSchema
@@ -68,6 +70,7 @@ class Cluster:
     objects: ApiObjects = NOTHING
     source: str = ""
     arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
+    notices: tuple[Notice, ...] = ()
 
     def __post_init__(self) -> None:
         set_field = object.__setattr__
@@ -108,6 +111,7 @@ class Cluster:
         nominated_node: npt.ArrayLike = (),
         objects: ApiObjects = NOTHING,
         source: str = "",
+        notices: Iterable[Notice] = (),
     ) -> Cluster:
         """A cluster from arrays, the rest by default: ready nodes without taints, labels, usage or pods.
 
@@ -134,6 +138,7 @@ class Cluster:
             nominated_node=np.asarray(nominated_node, dtype=np.int64),
             objects=objects,
             source=source,
+            notices=tuple(notices),
         )
 
     @classmethod

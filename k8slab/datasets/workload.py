@@ -13,6 +13,7 @@ import numpy.typing as npt
 from k8slab.datasets import _parts
 from k8slab.datasets.taints import tolerations_text
 from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Ints, Names, PodColumns, Tolerations
+from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
@@ -44,6 +45,9 @@ class Workload:
     source      : where it comes from, in a sentence
     arrival_ns  : int64[P]     when each arrives, since the beginning; None where that isn't known
     duration_ns : int64[P]     how long each runs, NEVER for on and on; None where that isn't known
+    notices     : what was skipped or is not modeled in the input; not part of the content hash
+    current_nodes : Codes[str]  for running pods that are placed again, the name of the node that each runs on now;
+                  None for other workloads; not part of the content hash
     """
 
     schema: ResourceSchema
@@ -59,6 +63,8 @@ class Workload:
     source: str = ""
     arrival_ns: Ints | None = None
     duration_ns: Ints | None = None
+    notices: tuple[Notice, ...] = ()
+    current_nodes: Codes[str] | None = None
 
     def __post_init__(self) -> None:
         set_field = object.__setattr__
@@ -112,6 +118,8 @@ class Workload:
         source: str = "",
         arrival_ns: npt.ArrayLike | None = None,
         duration_ns: npt.ArrayLike | None = None,
+        notices: Iterable[Notice] = (),
+        current_nodes: Codes[str] | None = None,
     ) -> Workload:
         """A workload from arrays, the rest by default: namespace "default", priority 0, no tolerations or labels.
 
@@ -134,6 +142,8 @@ class Workload:
             source=source,
             arrival_ns=None if arrival_ns is None else np.asarray(arrival_ns, dtype=np.int64),
             duration_ns=None if duration_ns is None else np.asarray(duration_ns, dtype=np.int64),
+            notices=tuple(notices),
+            current_nodes=current_nodes,
         )
 
     @classmethod
@@ -251,6 +261,7 @@ class Workload:
             started_ns=self.started_ns[index],
             arrival_ns=None if self.arrival_ns is None else self.arrival_ns[index],
             duration_ns=None if self.duration_ns is None else self.duration_ns[index],
+            current_nodes=None if self.current_nodes is None else self.current_nodes.take(index),
         )
 
     def _checked_rows(self, rows: npt.NDArray[Any]) -> Ints:
