@@ -1,0 +1,67 @@
+"""Format tables as CSV in which no text can run as a spreadsheet formula.
+
+A text that starts with =, +, -, @, a tab or a carriage return gets a leading apostrophe, unless it is a plain number.
+A text that already has apostrophes before such a character gets one more, so that `unescape_cell` is exact.
+"""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import io
+import re
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_FORMULA: Final = re.compile(r"(?![+-][0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?\Z)'*[=+\-@\t\r]")
+_ANY_FORMULA: Final = re.compile(r"\x00'*[=+\-@\t\r]")
+
+
+def escape_cell(value: Any) -> Any:
+    """Escape a text that a spreadsheet would evaluate; return any other value unchanged.
+
+    >>> escape_cell("=1+1"), escape_cell("web"), escape_cell("-5")
+    ("'=1+1", 'web', '-5')
+    """
+    return f"'{value}" if isinstance(value, str) and _FORMULA.match(value) else value
+
+
+def unescape_cell(value: Any) -> Any:
+    """Reverse `escape_cell`."""
+    return value[1:] if isinstance(value, str) and value.startswith("'") and _FORMULA.match(value, 1) else value
+
+
+def csv_text(frame: pd.DataFrame) -> str:
+    """Return a frame as CSV, without its index, with escaped cells and headings and with LF line endings."""
+    escaped = frame.rename(columns=escape_cell)
+    for position, (_, column) in enumerate(frame.items()):
+        if _may_hold_formula(column):
+            escaped.isetitem(position, column.astype(object).map(escape_cell))
+    text = str(escaped.to_csv(index=False, lineterminator="\n"))
+    if "\r" in text:  # not every Python version quotes a carriage return, which would start a new row
+        return str(escaped.to_csv(index=False, lineterminator="\n", quoting=csv.QUOTE_NONNUMERIC))
+    return text
+
+
+def csv_bytes(frame: pd.DataFrame, *, compress: bool = False) -> bytes:
+    """Return `csv_text` in UTF-8; with `compress`, as gzip data that has no timestamp."""
+    content = csv_text(frame).encode()
+    return gzip.compress(content, compresslevel=6, mtime=0) if compress else content
+
+
+def csv_line(cells: Iterable[object]) -> str:
+    """Return one escaped CSV row with its line ending, for files that grow row by row."""
+    line = io.StringIO()
+    csv.writer(line).writerow(map(escape_cell, cells))
+    return line.getvalue().removesuffix("\r\n") + "\n"
+
+
+def _may_hold_formula(column: pd.Series[Any]) -> bool:
+    if column.dtype.kind not in "OU":
+        return False
+    values = column.cat.categories if column.dtype.name == "category" else column
+    # One search of the joined column avoids a regular expression call per cell.
+    return _ANY_FORMULA.search("\x00" + "\x00".join(map(str, values.to_numpy(dtype=object)))) is not None

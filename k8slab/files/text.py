@@ -1,0 +1,151 @@
+"""Read any input as text: a path, standard input or an open file, compressed or not, in the usual encodings."""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import sys
+import zlib
+from os import PathLike
+from pathlib import Path
+from typing import IO, Any, Final, TypeAlias
+
+from k8slab.errors import InputError
+from k8slab.units import format_bytes
+
+TextSource: TypeAlias = str | PathLike[str] | IO[Any]
+
+STDIN: Final = "-"
+MAX_INPUT_BYTES: Final = 4 * 2**30
+# Compressed input may always expand to this size, and beyond it by the ratio below.
+MIN_EXPANSION_BYTES: Final = 256 * 2**20
+MAX_EXPANSION_RATIO: Final = 250
+
+_CHUNK_BYTES: Final = 2**22
+_GZIP_MAGIC: Final = b"\x1f\x8b"
+# The UTF-32 LE mark starts with the UTF-16 LE mark, so it comes first.
+_BYTE_ORDER_MARKS: Final = (
+    (codecs.BOM_UTF32_LE, "UTF-32"),
+    (codecs.BOM_UTF32_BE, "UTF-32"),
+    (codecs.BOM_UTF16_LE, "UTF-16"),
+    (codecs.BOM_UTF16_BE, "UTF-16"),
+    (codecs.BOM_UTF8, "UTF-8"),
+)
+
+
+def source_name(source: TextSource) -> str:
+    """Return the short name of a source for messages: its file name, or "standard input"."""
+    if not isinstance(source, str | PathLike):
+        return Path(str(getattr(source, "name", "the input"))).name
+    return "standard input" if str(source) == STDIN else Path(source).name
+
+
+def read_text(source: TextSource, what: str = "text") -> str:
+    """Read, decompress and decode an input. Line endings are not changed.
+
+    Parameters
+    ----------
+    source : str, path or open file
+        "-" is standard input.
+    what : str, default "text"
+        What the caller expects, for messages: "cannot read {what} from ...".
+
+    Raises
+    ------
+    InputError
+        If the input is unreadable, corrupt, too large or not text.
+    """
+    return decode(read_bytes(source, what), source_name(source))
+
+
+def read_bytes(source: TextSource, what: str = "text") -> bytes:
+    """Read an input as `read_text` does, but do not decode it. gzip is recognized by content."""
+    name = source_name(source)
+    is_path = isinstance(source, str | PathLike) and str(source) != STDIN
+    failure = f"cannot read {what} from {repr(str(source)) if is_path else name}"
+    try:
+        content = _read_source(source, name)
+        if content.startswith(_GZIP_MAGIC):
+            with gzip.GzipFile(fileobj=io.BytesIO(content)) as stream:
+                return read_limited(stream, name, expansion_limit(len(content)))
+        return content
+    except FileNotFoundError as error:
+        raise InputError(f"{failure}: there is no such file") from error
+    except IsADirectoryError as error:
+        raise InputError(f"{failure}: it is a folder; wanted a file") from error
+    except EOFError as error:
+        raise InputError(f"{failure}: the gzip data is truncated. Copy or download the file again.") from error
+    except (gzip.BadGzipFile, zlib.error) as error:
+        raise InputError(f"{failure}: the gzip data is corrupt. Copy or download the file again.") from error
+    except (OSError, UnicodeError) as error:
+        raise InputError(f"{failure}: {getattr(error, 'strerror', None) or error}") from error
+    except MemoryError:
+        raise InputError(f"{failure}: it does not fit in memory") from None
+
+
+def expansion_limit(compressed_bytes: int) -> int:
+    """Return the number of bytes to which compressed data of a given size may expand."""
+    return min(MAX_INPUT_BYTES, max(MIN_EXPANSION_BYTES, MAX_EXPANSION_RATIO * compressed_bytes))
+
+
+def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, limit: int) -> bytes:
+    """Read a stream to its end, and raise InputError as soon as it exceeds `limit` bytes."""
+    content = io.BytesIO()
+    while chunk := stream.read(_CHUNK_BYTES):
+        content.write(chunk.encode() if isinstance(chunk, str) else chunk)
+        if content.tell() > limit:
+            raise _too_large(name, limit)
+    return content.getvalue()
+
+
+def decode(content: bytes, name: str) -> str:
+    """Decode UTF-8, UTF-16, UTF-32 or Windows-1252, and drop a byte order mark.
+
+    Raises InputError, which starts with `name`, if the content is not text.
+
+    >>> decode("Zürich".encode("utf-16"), "a.csv"), decode("Zürich".encode("cp1252"), "a.csv")
+    ('Zürich', 'Zürich')
+    """
+    encodings = _candidate_encodings(content)
+    for encoding in encodings:
+        try:
+            text = content.decode(encoding)
+        except UnicodeDecodeError:
+            continue
+        except MemoryError:
+            raise InputError(f"{name}: it does not fit in memory") from None
+        if "\x00" not in text:
+            return text.lstrip("\ufeff")
+    raise InputError(f"{name}: the content is binary or damaged, not {encodings[0]} text. Save it as UTF-8 text.")
+
+
+def _candidate_encodings(content: bytes) -> tuple[str, ...]:
+    for mark, encoding in _BYTE_ORDER_MARKS:
+        if content.startswith(mark):
+            return (encoding,)
+    # Without a mark, UTF-16 shows in the zero bytes of the leading ASCII characters.
+    zeros = [byte == 0 for byte in content[:4]]
+    if zeros == [False, True, False, True]:
+        return ("UTF-16-LE",)
+    if zeros == [True, False, True, False]:
+        return ("UTF-16-BE",)
+    return "UTF-8", "Windows-1252"
+
+
+def _read_source(source: TextSource, name: str) -> bytes:
+    if not isinstance(source, str | PathLike):
+        return read_limited(source, name, MAX_INPUT_BYTES)
+    if str(source) == STDIN:
+        if sys.stdin is None or sys.stdin.isatty():
+            raise InputError('"-" means standard input, but nothing is piped in. Pipe the data in, or name a file.')
+        return read_limited(getattr(sys.stdin, "buffer", sys.stdin), name, MAX_INPUT_BYTES)
+    if Path(source).stat().st_size > MAX_INPUT_BYTES:
+        raise _too_large(name, MAX_INPUT_BYTES)
+    with Path(source).open("rb") as stream:
+        return read_limited(stream, name, MAX_INPUT_BYTES)
+
+
+def _too_large(name: str, limit: int) -> InputError:
+    remedy = "Use a smaller input." if limit >= MAX_INPUT_BYTES else "If that size is right, decompress the file first."
+    return InputError(f"{name}: the uncompressed content is larger than the limit of {format_bytes(limit)}. {remedy}")
