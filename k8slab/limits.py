@@ -1,0 +1,64 @@
+"""Upper limits on the size of input.
+
+The limits are far above real use. They turn a mistyped count or a malformed file into an
+immediate error instead of a process that runs out of memory. docs/limits.md lists them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from numbers import Real
+from typing import Final
+
+from k8slab.errors import InputError
+
+
+@dataclass(frozen=True)
+class Limit:
+    """The largest accepted count of something.
+
+    Parameters
+    ----------
+    maximum : int
+        The largest count that is accepted.
+    unit : str
+        What is counted, in the plural.
+    """
+
+    maximum: int
+    unit: str
+
+    def check(self, count: object, where: str) -> None:
+        """Raise InputError if a count exceeds the limit. Call this before allocating memory.
+
+        Parameters
+        ----------
+        count : int or float
+            The requested count. Other types pass, so that the caller's type check reports them.
+        where : str
+            The file, field or option that the count came from.
+
+        Examples
+        --------
+        >>> SEEDS.check(10**9, "--seeds")
+        Traceback (most recent call last):
+            ...
+        k8slab.errors.InputError: --seeds: 1,000,000,000 seeds exceed the limit of 1,000,000. Use a smaller number.
+        """
+        if isinstance(count, Real) and self.maximum < count:
+            shown = f"{round(count):,}" if count < 10**19 else "10^19 or more"
+            raise InputError(
+                f"{where}: {shown} {self.unit} exceed the limit of {self.maximum:,}. Use a smaller number."
+            )
+
+
+NODES: Final = Limit(10_000_000, "nodes")
+PODS: Final = Limit(100_000_000, "pods")
+REPLICAS: Final = Limit(10_000_000, "replicas")
+SEEDS: Final = Limit(1_000_000, "seeds")
+WORKERS: Final = Limit(4_096, "workers")
+
+MAX_NESTING: Final = 200
+# With its aliases expanded, a YAML file may hold MAX_ALIAS_VALUES values plus MAX_ALIAS_RATIO per written value.
+MAX_ALIAS_VALUES: Final = 1_000_000
+MAX_ALIAS_RATIO: Final = 100
