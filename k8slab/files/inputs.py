@@ -1,0 +1,39 @@
+"""The files that this process has read, so that no result overwrites them."""
+
+from __future__ import annotations
+
+import os
+import stat
+from os import PathLike
+
+# Device and inode identify a file under any name or link. Size and modification time guard against reused inodes.
+_Identity = tuple[int, int, int, int]
+_inputs: dict[_Identity, str] = {}
+
+
+def record_input(source: str | PathLike[str] | int) -> None:
+    """Protect a file, given by path or by the descriptor of stdin. Pipes and missing files are ignored."""
+    if identity := _identify(source):
+        _inputs[identity] = "stdin" if isinstance(source, int) else os.fspath(source)
+
+
+def forget_input(path: str | PathLike[str]) -> None:
+    """Allow results to replace a file that was read, such as the manifest of a repeated run."""
+    if identity := _identify(path):
+        _inputs.pop(identity, None)
+
+
+def input_name(path: str | PathLike[str]) -> str | None:
+    """Return the name under which the file was read, or None if it is not an input."""
+    identity = _identify(path)
+    return _inputs.get(identity) if identity else None
+
+
+def _identify(source: str | PathLike[str] | int) -> _Identity | None:
+    try:
+        status = os.stat(source)
+    except (OSError, ValueError):
+        return None
+    if not stat.S_ISREG(status.st_mode):
+        return None
+    return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns
