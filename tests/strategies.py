@@ -7,10 +7,10 @@ as large as float64 takes exactly, and larger ones.
 
 from __future__ import annotations
 
-import os
 from typing import Any, NamedTuple
 
 import numpy as np
+from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
@@ -22,8 +22,13 @@ READY, NOT_READY, UNKNOWN, CORDONED = range(4)  # codes into domain.models.NODE_
 
 
 def examples(number: int) -> int:
-    """So many in CI; a fifth for a developer, whose next run draws others."""
-    return number if os.environ.get("CI") else -(-number // 5)
+    """Scale a test's example count in CI to the active profile: a fifth by default, ten times as many for `random`."""
+    return -(-number * settings().max_examples // settings.get_profile("ci").max_examples)
+
+
+def at_least(number: int) -> int:
+    """Like `examples`, for a count that the default profile must not reduce."""
+    return max(number, examples(number))
 
 
 class Pairs(NamedTuple):

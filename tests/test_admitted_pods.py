@@ -25,6 +25,7 @@ from k8slab.simulation import (
 from k8slab.simulation.autoscalers import HorizontalAutoscaler
 from k8slab.simulation.faults import ListedFailures
 from k8slab.simulation.usage import Load
+from tests.strategies import at_least
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=6, seed=0)
 ONE = {"cpu": "1", "memory": "1Gi"}
@@ -193,7 +194,7 @@ def test_every_cluster_has_the_priority_classes_of_the_system():
     assert simulated(parts, quota).frames.pods["workload"].value_counts().to_dict() == {"a": 3, "b": 1}
 
 
-@settings(max_examples=8, deadline=None)
+@settings(max_examples=at_least(8), deadline=None)
 @given(st.integers(1, 12), st.integers(500, 6000), st.integers(0, 5))
 def test_no_quota_is_ever_exceeded(pods, cpu_milli, seed):
     quota = Namespace(quotas=[Quota(hard={"pods": pods, "requests.cpu": f"{cpu_milli}m"})])

@@ -27,7 +27,7 @@ from k8slab.kernels.cluster_snapshot import (
     pods_on,
     recount,
 )
-from tests.test_refit import fits, shelves
+from tests.support.refit_cases import fits, shelves
 
 BOUND, UNBOUND, OTHER = 0, 1, 2
 

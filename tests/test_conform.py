@@ -33,16 +33,10 @@ from k8slab.experiments.conformance import (
     suite_names,
 )
 from tests.kube.scenario import differences, expectation
+from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "kube-scheduler"
-CATEGORIES = (
-    "edge", "gates", "images", "interpod", "mixed", "nodeaffinity", "ports", "preemption", "resources", "sequence",
-    "spread", "strategy", "taints")  # fmt: skip
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 Json = dict[str, Any]
-
-
-recorded_there = pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
 
 
 @recorded_there

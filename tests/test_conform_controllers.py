@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -12,8 +11,9 @@ from k8slab.experiments.conform_controllers import KINDS, ControllersSuite
 from k8slab.experiments.conform_controllers.absent import filled
 from k8slab.experiments.conform_controllers.compare import differences
 from k8slab.experiments.conformance import Case, conform
+from tests.support.paths import SHARED
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "controllers"
+RECORDED = SHARED / "conformance" / "controllers"
 FILES = (
     "hpa_cases", "hpa_extra_cases", "pdb_cases", "nodelifecycle_cases", "backoff_cases", "clusterautoscaler_cases",
     "vpa_cases", "quota_cases",

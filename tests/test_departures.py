@@ -17,16 +17,11 @@ from k8slab.experiments.placement import columns
 from k8slab.policies import Policy, tree
 from tests.scenarios import cluster_of, policy_of, sequences, workload_of
 from tests.strategies import EXACT, examples, problems
-from tests.test_policies import dislikes
+from tests.support.departures import departures
+from tests.support.taints import dislikes
 
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
-
-
-def departures(pods: int) -> st.SearchStrategy[np.ndarray]:
-    """When each of the pods leaves: soon, late, or never."""
-    each = [st.integers(number, pods - 1).map(lambda at, own=number: at if at > own else -1) for number in range(pods)]
-    return st.tuples(*each).map(lambda numbers: np.array(numbers, dtype=np.int64))
 
 
 def one_by_one(policy: Policy, nodes: NodeColumns, pods: PodColumns, leave: np.ndarray, seed: int, ties) -> list[int]:

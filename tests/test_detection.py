@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from k8slab.analysis.frames import check_frame
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
-from k8slab.domain.columns import Codes, Names
-from k8slab.domain.detectors import FixedTimeout, LeaseMonitor, Suspicions
+from k8slab.domain.columns import Codes
+from k8slab.domain.detectors import Suspicions
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError
@@ -19,8 +19,7 @@ from k8slab.experiments.simulation import Simulation
 from k8slab.simulation.detection import judge
 from k8slab.simulation.fault_times import merged
 from k8slab.simulation.faults import ListedFailures
-from k8slab.simulation.health import Health
-from k8slab.simulation.workloads import Deployment
+from tests.support.detection_runs import small_run
 
 spans = st.lists(st.tuples(st.integers(0, 2), st.integers(0, 30), st.integers(1, 9)), max_size=10)
 
@@ -59,25 +58,6 @@ def test_without_outages_or_suspicions_shares_are_missing():
     assert np.isnan(scores["precision"])
     assert np.isnan(scores["recall"])
     assert scores["wrong_s"] == 0
-
-
-def small_run(**more):
-    zone = Codes.of(f"zone-{row % 3}" for row in range(6))
-    room = np.tile(np.array([[8000], [2**35], [50]], dtype=np.int64), 6)
-    cluster = Cluster.of(Names(prefix="node-", count=6), room, labels={ZONE: zone})
-    web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=12, startup="20s")
-    faults = [
-        ListedFailures(
-            events=[
-                {"node": "node-2", "at": "10m", "duration": "20m"},
-                {"node": "node-3", "at": "40m", "duration": "10s"},
-                {"node": "node-4", "at": "50m", "duration": "8m", "effect": "silent"},
-            ]
-        )
-    ]
-    health = Health(compare={"quick": FixedTimeout(15 * SECOND_NS), "slow": LeaseMonitor(600 * SECOND_NS)})
-    arguments = {"faults": faults, "health": health, "policy": "least-allocated", **more}
-    return Simulation(cluster, web, **arguments).run("2h", progress=False)
 
 
 def test_what_a_run_says_of_its_detectors():

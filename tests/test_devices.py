@@ -21,8 +21,8 @@ from k8slab.policies import policy
 from k8slab.state import ClusterState
 from tests import naive_gpu as naive
 from tests.strategies import examples
-from tests.test_gpu_kernels import CASES, MODELS
-from tests.test_gpu_policies import cluster_of, workload_of
+from tests.support.gpu_cases import CASES, MODELS
+from tests.support.gpu_inputs import cluster_of, workload_of
 
 GPUS = ResourceSchema.of(["gpu"])
 FINISHED = 2

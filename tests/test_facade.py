@@ -7,11 +7,9 @@ import threading
 import time
 import weakref
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
-import k8slab
 from k8slab import (
     AutoScalingConfig,
     ConsensusRole,
@@ -25,8 +23,6 @@ from k8slab import (
 from k8slab.domain.instants import from_ns
 from k8slab.infrastructure import FaultModel, InMemoryNodeRepository, VirtualClock, WallClock
 from tests.repositories import PAIRS, PlainNodes, PlainPods, ReferenceNodes, assert_accounts_balance, pod
-
-ROOT = Path(k8slab.__file__).parent.parent
 
 
 @pytest.fixture

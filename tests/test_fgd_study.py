@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pandas as pd
 import pytest
@@ -12,8 +10,8 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.fgd_run import POLICIES, curves, printed, run_fgd, summary
 from k8slab.experiments.fgd_trace import TRACES, read_trace
 from k8slab.kernels import gpu as kernels
+from tests.support.paths import SHARED
 
-SHARED = Path(__file__).parents[2] / "shared"
 DATA, PUBLISHED = SHARED / "data" / "openb", SHARED / "conformance" / "fgd"
 published = pytest.mark.skipif(
     not (DATA.is_dir() and PUBLISHED.is_dir()), reason="the traces and published values are not part of the project"

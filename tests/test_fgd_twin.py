@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pytest
 
 from k8slab.experiments.fgd_run import curves, run_fgd
 from k8slab.experiments.fgd_trace import TRACES, read_trace
 from tests import naive_fgd_study as twin
+from tests.support.paths import SHARED
 
-DATA = Path(__file__).parents[2] / "shared" / "data" / "openb"
+DATA = SHARED / "data" / "openb"
 
 pytestmark = [
     pytest.mark.long,  # its compilation and 17 traces take minutes

@@ -28,9 +28,9 @@ from k8slab.experiments.reproduce import reproduce_fgd
 from k8slab.experiments.what_if import weight_flips
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.simulation.instance_catalogue import InstanceCatalogue
-from tests.test_detection import small_run
-from tests.test_store import stored_run
-from tests.test_utilization import small_placement
+from tests.support.detection_runs import small_run
+from tests.support.placements import small_placement
+from tests.support.store_runs import stored_run
 
 DIFFERENCES = {
     "policy": ["fgd"],

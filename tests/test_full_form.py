@@ -11,23 +11,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab import Cluster, Workload, policies
+from k8slab import policies
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.experiments.placement import columns
 from k8slab.policies import Decisions, Policy, engine, scan
 from tests.kube.scenario import expectation
-from tests.scenarios import HOSTNAME, REQUIRED, ZONE, cluster_of, policy_of, sequences, workload_of
+from tests.scenarios import cluster_of, policy_of, sequences, workload_of
 from tests.strategies import examples
-
-SEEDS = st.integers(0, 2**63 - 1)
-TIES = st.sampled_from(["lowest", "random"])
-
-
-def placed(policy: Policy, nodes: NodeColumns, pods: PodColumns, path: Any, **options: Any) -> Decisions:
-    decisions = policy.place(nodes, pods, path=path, **options)
-    assert decisions.path == path
-    return decisions
+from tests.support.constrained_pods import APART, EVEN, KUBE, SEEDS, TIES, inputs_of, node, placed, pod
 
 
 def scanned(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any) -> Decisions:
@@ -60,14 +52,14 @@ def test_the_scan_decides_as_stepwise_and_evicts_the_same(scenario, seed, ties):
 @settings(max_examples=examples(15))
 @given(sequences(), st.data())
 def test_removed_nodes_and_gated_pods_decide_alike(scenario, data):
-    for pod in scenario["pending"]["items"]:
+    for waiting in scenario["pending"]["items"]:
         if data.draw(st.integers(0, 3)) == 0:
-            pod["spec"]["schedulingGates"] = [{"name": "quota"}]
+            waiting["spec"]["schedulingGates"] = [{"name": "quota"}]
     nodes, pods = columns(cluster_of(scenario), workload_of(scenario))
     alive = np.array(data.draw(st.lists(st.booleans(), min_size=len(nodes), max_size=len(nodes))))
     decisions = scanned(policy_of(scenario), replace(nodes, alive=alive), pods)
-    for pod, row in enumerate(decisions.node_rows.tolist()):
-        assert row < 0 or (alive[row] and not pods.spec(pod).gates)
+    for index, row in enumerate(decisions.node_rows.tolist()):
+        assert row < 0 or (alive[row] and not pods.spec(index).gates)
 
 
 @settings(max_examples=examples(15))
@@ -89,29 +81,6 @@ def test_tables_that_do_not_fit_in_memory_together_are_made_one_after_another(sc
 
 
 # -- by hand -------------------------------------------------------------------------
-
-
-def node(name: str, zone: str = "a", **allocatable: str) -> dict[str, Any]:
-    amounts = {"cpu": "4", "memory": "8Gi", "pods": "110", **allocatable}
-    labels = {HOSTNAME: name, ZONE: zone}
-    return {"kind": "Node", "metadata": {"name": name, "labels": labels}, "status": {"allocatable": amounts}}
-
-
-def pod(name: str, on: str = "", cpu: str = "1", priority: int = 0, **spec: Any) -> dict[str, Any]:
-    container = {"name": "c", "image": "app", "resources": {"requests": {"cpu": cpu, "memory": "1Gi"}}}
-    spec = {"containers": [container], "priority": priority, **({"nodeName": on} if on else {}), **spec}
-    return {"kind": "Pod", "metadata": {"name": name, "namespace": "default", "labels": {"app": "x"}}, "spec": spec}
-
-
-def inputs_of(there: list[dict[str, Any]], *waiting: dict[str, Any]) -> tuple[NodeColumns, PodColumns]:
-    cluster = Cluster.from_kubernetes({"kind": "List", "items": there})
-    return columns(cluster, Workload.from_kubernetes({"kind": "List", "items": list(waiting)}))
-
-
-APP = {"matchLabels": {"app": "x"}}
-APART = {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": APP}]}}
-EVEN = [{"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": APP}]
-KUBE = policies.policy("kube-default").with_ties("lowest")
 
 
 def test_one_pod_a_host_and_then_none() -> None:

@@ -10,7 +10,7 @@ from k8slab.analysis.gpu import class_bars, failure_bars, gpu_classes, gpu_curve
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.fgd_run import run_fgd
 from k8slab.experiments.fgd_trace import read_trace
-from tests.test_gpu_policies import cluster_of, workload_of
+from tests.support.gpu_inputs import cluster_of, workload_of
 
 
 @pytest.mark.long

@@ -17,28 +17,13 @@ from k8slab.experiments.fgd_run import POLICIES, run_fgd
 from k8slab.experiments.fgd_trace import read_trace
 from k8slab.experiments.placement import columns
 from k8slab.policies import gpu_policy_names, plugins, policy
+from k8slab.policies.gpu_shapes import typical_of
 from tests import naive_gpu as naive
 from tests.strategies import examples
-from tests.test_gpu_kernels import CASES, MODELS, pod_of, typical_of
+from tests.support.gpu_cases import CASES, MODELS, pod_of
+from tests.support.gpu_inputs import cluster_of, workload_of
 
 SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random"}
-
-
-def cluster_of(rows, resource="gpu_milli", unit=1000):
-    """rows : [(cpu, memory, devices, model)]"""
-    cpu, memory, devices, model = zip(*rows, strict=True)
-    frame = {"node": [f"n-{i}" for i in range(len(rows))], "cpu_milli": cpu, "memory_bytes": memory, "pods": 99,
-             resource: [unit * n for n in devices], "label:gpu-model": [MODELS[m] for m in model]}
-    return Cluster.from_frame(pd.DataFrame(frame))
-
-
-def workload_of(shapes, pods, resource="gpu_milli", unit=1):
-    asked = [(shapes[s], memory) for s, memory in pods]
-    frame = {"pod": [f"p-{i}" for i in range(len(pods))], "cpu_milli": [shape[0] for shape, _ in asked],
-             "memory_bytes": [memory for _, memory in asked],
-             resource: [shape[1] * shape[2] // unit for shape, _ in asked],
-             "label:gpu-spec": [shape[3] or None for shape, _ in asked]}
-    return Workload.from_frame(pd.DataFrame(frame))
 
 
 @pytest.mark.parametrize(("label", "name"), SCORED.items())

@@ -22,7 +22,7 @@ from tests.group_mutants import MUTANTS, Mutant, planted
 from tests.kube.scenario import expectation
 from tests.scenarios import HOSTNAME, PREFERRED, REQUIRED, ZONE, cluster_of, policy_of, sequences, workload_of
 from tests.strategies import examples
-from tests.test_full_form import APART, APP, EVEN, KUBE, inputs_of, node, placed, pod
+from tests.support.constrained_pods import APART, APP, EVEN, KUBE, inputs_of, node, placed, pod
 
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])

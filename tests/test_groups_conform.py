@@ -15,7 +15,7 @@ from k8slab.errors import InputError
 from k8slab.experiments import conform_kube_scheduler as suite
 from k8slab.experiments.placement import columns
 from k8slab.policies.profile import policy_from_configuration
-from tests.test_conform import CATEGORIES, RECORDED, recorded_there
+from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
 
 Json = Mapping[str, Any]
 

@@ -40,6 +40,7 @@ from k8slab.simulation.health import DisruptionBudget, Health, build_health
 from k8slab.simulation.usage import Usage
 from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet
 from k8slab.simulation.world import World
+from tests.strategies import at_least
 
 HOUR = 3600 * SECOND_NS
 SMALL = {"cpu": "1", "memory": "1Gi"}
@@ -491,14 +492,14 @@ CASES = st.tuples(histories(), drains(), st.sampled_from(DETECTORS), st.integers
 PLAIN = (Phase.explicit, Phase.reuse, Phase.generate)
 
 
-@settings(max_examples=3, phases=PLAIN)
+@settings(max_examples=at_least(3), phases=PLAIN)
 @given(CASES)
 def test_no_history_breaks_a_rule(case):
     live_through(case, hours=0.4)
 
 
 @pytest.mark.long
-@settings(max_examples=8, phases=PLAIN)
+@settings(max_examples=at_least(8), phases=PLAIN)
 @given(CASES)
 def test_no_long_history_breaks_a_rule(case):
     live_through(case, hours=3)

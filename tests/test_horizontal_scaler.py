@@ -24,7 +24,7 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.infrastructure import VirtualClock
 from k8slab.state import ClusterState
-from tests.strategies import examples
+from tests.strategies import at_least, examples
 
 SCHEMA = ResourceSchema.of({})
 FAILED = POD_PHASES.index(PodPhase.FAILED)
@@ -407,7 +407,7 @@ def live(bench, until_s, changes, steady):
     return syncs, told, bench.sink.columns("scaling")["time_ns"].tolist()
 
 
-@settings(max_examples=12, deadline=None)
+@settings(max_examples=at_least(12), deadline=None)
 @given(
     st.dictionaries(
         st.tuples(st.integers(0, 1500), st.sampled_from(["before", "after"])), st.integers(0, 1200), max_size=5

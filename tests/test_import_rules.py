@@ -28,6 +28,7 @@ LAYERS: dict[str, set[str]] = {
     "errors": set(),
     "units": set(),
     "limits": set(),
+    "extras": set(),
     "files": set(),
     "kernels": set(),
     "domain": set(),
@@ -43,7 +44,7 @@ LAYERS["simulation"] = {*LAYERS["facade"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
 EVERYTHING = {"cli", "raft", "__init__", "__main__"}
-FREE_FOR_ALL = {"errors", "units", "limits", "files"}
+FREE_FOR_ALL = {"errors", "extras", "units", "limits", "files"}
 # A plot knows the result that it draws: when called, or for the type checker.
 WHEN_CALLED = {("analysis", "experiments"), ("simulation", "analysis")}
 

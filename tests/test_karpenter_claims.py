@@ -13,8 +13,8 @@ from k8slab.kernels.claims import lower_starts
 from k8slab.kernels.claims_columns import Nodes, Options, Pods
 from tests.naive_karpenter import MOVING, Problem, can_hold, scheduled
 from tests.strategies import examples
-from tests.test_refit import fits as has_room_for
-from tests.test_refit import shelves
+from tests.support.refit_cases import fits as has_room_for
+from tests.support.refit_cases import shelves
 
 FAILED = {"STUCK": claims.STUCK, "MANY": claims.MANY, "UPCOMING": claims.UPCOMING}
 

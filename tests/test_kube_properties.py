@@ -25,14 +25,14 @@ from tests.kube.objects import Cluster as TwinCluster
 from tests.kube.objects import Pod as TwinPod
 from tests.kube.scenario import differences, expectation
 from tests.kube.scores import image_name
-
-Json = dict[str, Any]
+from tests.strategies import at_least
+from tests.support.snapshots import Json, kept
 
 CATEGORIES = ("mixed", "preemption", "sequence", "gates")
 NEW = "new"
 # Enough to meet each rule's corners in seconds; the long tests try thousands.
-few = settings(max_examples=10, derandomize=True, database=None)
-some = settings(max_examples=20, derandomize=True, database=None)
+few = settings(max_examples=at_least(10))
+some = settings(max_examples=at_least(20))
 
 
 # -- the library against the twin ------------------------------------------------
@@ -203,21 +203,6 @@ def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> Snapshot:
     cluster = Cluster.from_kubernetes({"kind": "List", "items": items})
     workload = Workload.from_kubernetes({"kind": "PodList", "items": pods}, which="given")
     return policy_of(case).snapshot(*columns(cluster, workload))
-
-
-def kept(snapshot: Snapshot, *, ports: bool = True) -> Json:
-    """All that a snapshot keeps up to date, by names that another of the same cluster has as well."""
-    names = snapshot.nodes.schema.names
-    amounts = {"requested": snapshot.nodes.requested, "nonzero": snapshot.nonzero}
-    return {
-        **{key: dict(zip(names, held.tolist(), strict=True)) for key, held in amounts.items()},
-        "counters": {identity: counter.amounts.tolist() for identity, counter in snapshot._counters.items()},
-        "promised": {node: list(rows) for node, rows in snapshot._promised.items() if rows},
-        "ports": {port: snapshot.ports[row].tolist() for port, row in snapshot._port_rows.items()} if ports else {},
-        "guests": [
-            [guest.name.removesuffix("-bound") for guest in snapshot.guests(row)] for row in range(len(snapshot.nodes))
-        ],
-    }
 
 
 @st.composite

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import gzip
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,8 +12,9 @@ import pytest
 from tests.kube.filters import Constraint, default_selector
 from tests.kube.objects import PREFERRED, REQUIRED, Cluster, Node, Pod, node_selector_matches
 from tests.kube.scenario import differences, expectation
+from tests.support.paths import SHARED
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "kube-scheduler"
+RECORDED = SHARED / "conformance" / "kube-scheduler"
 CATEGORIES = (
     "edge", "gates", "images", "interpod", "mixed", "nodeaffinity", "ports", "preemption", "resources", "sequence",
     "spread", "strategy", "taints")  # fmt: skip

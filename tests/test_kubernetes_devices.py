@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from k8slab import Cluster, Workload
 from k8slab.errors import InputError
-from tests.test_kubernetes_dump import container, dump, node, pod
+from tests.support.dumps import container, dump, node, pod
 
 A = "alibabacloud.com/"
 

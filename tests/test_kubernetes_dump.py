@@ -2,61 +2,24 @@
 
 from __future__ import annotations
 
-import copy
 import gc
 import gzip
 import io
 import json
-from pathlib import Path
 
 import numpy as np
 import pytest
 
 from k8slab import Cluster, Workload
-from k8slab.datasets import ZONE
 from k8slab.datasets.kubernetes.dump import ApiObject
 from k8slab.datasets.kubernetes.requests import pod_request
 from k8slab.domain.columns import Taint, Toleration
 from k8slab.errors import InputError, QuantityError
+from tests.support.dumps import changed, container, dump, node, pod
+from tests.support.paths import SHARED
 
-SHARED = Path(__file__).parents[2] / "shared"
 DUMPS = SHARED / "data" / "kubernetes"
 GOLDEN = SHARED / "conformance" / "kube-scheduler"
-
-
-def node(name, **changes):
-    made = {
-        "kind": "Node",
-        "metadata": {"name": name, "labels": {ZONE: "z1", "role/worker": ""}},
-        "spec": {},
-        "status": {
-            "allocatable": {"cpu": "3900m", "memory": "8Gi", "pods": "110", "nvidia.com/gpu": "2", "hugepages-1Gi": 0},
-            "conditions": [{"type": "DiskPressure", "status": "False"}, {"type": "Ready", "status": "True"}],
-        },
-    }
-    return {**made, **changes}
-
-
-def container(name="main", cpu=None, memory=None, **more):
-    requests = {key: value for key, value in (("cpu", cpu), ("memory", memory)) if value is not None}
-    return {"name": name, "resources": {"requests": requests}, **more}
-
-
-def pod(name, on=None, phase="Running", namespace="default", containers=None, status=None, **spec):
-    return {
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": namespace, "creationTimestamp": "2026-01-01T00:00:00Z"},
-        "spec": {
-            "containers": containers or [container(cpu="100m", memory="1Mi")],
-            **({"nodeName": on} if on else {}),
-            **spec,
-        },
-        "status": {"phase": phase, **(status or {})},
-    }
-
-
-def dump(*items):
-    return {"kind": "List", "apiVersion": "v1", "items": list(items)}
 
 
 def request(made, bound=False):
@@ -382,16 +345,6 @@ def test_namespaces_labels_and_tolerations_come_along():
 
 
 # -- bad dumps -------------------------------------------------------------
-
-
-def changed(made, path, value):
-    made = copy.deepcopy(made)
-    *way, last = path
-    inside = made
-    for key in way:
-        inside = inside[key]
-    inside[last] = value
-    return made
 
 
 CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")

@@ -6,7 +6,6 @@ import copy
 import gzip
 import itertools
 import json
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -38,9 +37,11 @@ from tests.kube.filters import Constraint
 from tests.kube.objects import PREFERRED, REQUIRED, node_selector_matches, requirements, selector_matches
 from tests.kube.objects import Cluster as TwinCluster
 from tests.kube.objects import Pod as TwinPod
-from tests.test_kubernetes_dump import changed, container, dump, node, pod
+from tests.strategies import at_least
+from tests.support.dumps import changed, container, dump, node, pod
+from tests.support.paths import SHARED
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "kube-scheduler"
+RECORDED = SHARED / "conformance" / "kube-scheduler"
 MIB = 2**20
 
 
@@ -732,7 +733,7 @@ def test_a_spec_comes_back_from_its_text(spec):
 
 
 @given(st.lists(st.none() | specs, min_size=1, max_size=4))
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=at_least(30), deadline=None)
 def test_a_workloads_specs_come_back_from_a_csv(tmp_path_factory, drawn):
     path = tmp_path_factory.mktemp("specs") / "pods.csv"
     workload = Workload.of([f"p{row}" for row in range(len(drawn))], [[1, 1, 1]] * len(drawn), specs=Codes.of(drawn))

@@ -17,6 +17,7 @@ from k8slab.simulation.distributions import Exponential
 from k8slab.simulation.engine import new_world
 from k8slab.simulation.workloads import Deployment, Job, PodStream
 from k8slab.state import VERBS
+from tests.strategies import at_least
 
 NODES = Cluster.of(["a", "b", "c"], [[2000, 2000, 1000], [4000, 2000, 4000], [8, 8, 4]])
 PARTS = [
@@ -108,7 +109,7 @@ class LivingCluster(RuleBasedStateMachine):
         assert there.tolist() == state.pod_alive.tolist()
 
 
-LivingCluster.TestCase.settings = settings(max_examples=15, stateful_step_count=20, deadline=None)
+LivingCluster.TestCase.settings = settings(max_examples=at_least(15), stateful_step_count=20, deadline=None)
 TestLivingCluster = LivingCluster.TestCase
 
 

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pytest
 
 from k8slab import datasets
 from k8slab.datasets import OPENB_CARD, openb
 from k8slab.errors import InputError, UnknownName
+from tests.support.paths import SHARED
 
-PUBLISHED = Path(__file__).parents[2] / "shared" / "data" / "openb"
+PUBLISHED = SHARED / "data" / "openb"
 published = pytest.mark.skipif(not PUBLISHED.is_dir(), reason="the published CSVs are not part of the project")
 
 NODES = "sn,cpu_milli,memory_mib,gpu,model\nn-0,8000,32768,1,V100M16\nn-1,32000,131072,0,\n"

@@ -50,7 +50,7 @@ from k8slab.simulation.engine import new_world
 from k8slab.simulation.workloads import Deployment, Job
 from k8slab.state import ClusterState
 from tests.strategies import examples
-from tests.test_stretch import PODS, columns, trace
+from tests.support.traces import PODS, columns, trace
 
 NODES = Cluster.of(["a", "b", "c", "d"], [[1000, 1000, 600, 2000], [1000, 2000, 1000, 1500], [5, 5, 5, 9]])
 POLICIES = ("kube-default", "most-allocated", "best-fit", "worst-fit")

@@ -17,6 +17,7 @@ from k8slab.policies import engine, tree
 from k8slab.policies.policy import draw01
 from tests import naive
 from tests.strategies import EXACT, clusters, examples, problems, workloads
+from tests.support.taints import dislikes
 
 ZONE = "topology.kubernetes.io/zone"
 PATHS = ("tree", "scan", "stepwise")
@@ -77,11 +78,6 @@ def by_every_path(policy, nodes, pods, **options) -> list[int]:
         with pytest.raises(InputError, match="score 'TaintToleration' compares nodes; path='groups', path='scan' and"):
             placed(policy, nodes, pods, "tree", **options)
     return rows["stepwise"]
-
-
-def dislikes(nodes: NodeColumns) -> bool:
-    """Whether the taints that are in use hold a PreferNoSchedule one."""
-    return any(taint.effect == "PreferNoSchedule" for taints in nodes.taints.values for taint in taints)
 
 
 # -- stepwise = scan = tree = naive ------------------------------------------------

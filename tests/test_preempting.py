@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import json
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -34,11 +33,12 @@ from tests.scenarios import (
     workload_of,
 )
 from tests.strategies import examples
-from tests.test_full_form import SEEDS, TIES, inputs_of
-from tests.test_full_form import node as node_of
-from tests.test_full_form import pod as pod_of
+from tests.support.constrained_pods import SEEDS, TIES, inputs_of
+from tests.support.constrained_pods import node as node_of
+from tests.support.constrained_pods import pod as pod_of
+from tests.support.paths import SHARED
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "kube-scheduler"
+RECORDED = SHARED / "conformance" / "kube-scheduler"
 KUBE = policies.policy("kube-default").with_ties("lowest")
 Object = dict[str, Any]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import json
 import random
-from pathlib import Path
 
 import pytest
 
@@ -15,8 +14,9 @@ from k8slab.experiments.conform_raft import RaftSuite
 from k8slab.experiments.conformance import Case, conform, suite
 from k8slab.experiments.raft_conformance.codec import force, message_in, message_out, name, progress_out
 from k8slab.experiments.raft_conformance.member import deliver
+from tests.support.paths import SHARED
 
-RECORDED = Path(__file__).parents[2] / "shared" / "conformance" / "raft"
+RECORDED = SHARED / "conformance" / "raft"
 recorded = pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded cases are not part of the project")
 CATEGORIES = (
     "confchange", "log", "network", "node", "paper", "progress", "quorum", "schedule", "script", "statistical",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from fractions import Fraction
-from typing import Any
 
 import numpy as np
 from hypothesis import given, settings
@@ -17,10 +16,7 @@ from k8slab.kernels.cluster_snapshot import ABSENT, CORDONED, OPEN, UNREADY
 from k8slab.kernels.refit import empty_each, link, pack_new
 from k8slab.kernels.scale_down import Eligibility, Nodes, still_worth_trying, worth_trying
 from tests.strategies import examples
-
-
-def fits(request, free):
-    return all(want == 0 or want <= has for want, has in zip(request, free, strict=True))
+from tests.support.refit_cases import fits, shelves
 
 
 def naive_empty(nodes, where, classes, request, allowed, free, is_open):
@@ -44,19 +40,6 @@ def naive_empty(nodes, where, classes, request, allowed, free, is_open):
             for pod, there in came:
                 targets[pod] = there
     return targets, stuck
-
-
-@st.composite
-def shelves(draw: Any) -> tuple[Any, ...]:
-    nodes, pods, kinds = draw(st.integers(0, 6)), draw(st.integers(0, 9)), draw(st.integers(1, 4))
-    amounts = st.lists(st.integers(0, 5), min_size=3, max_size=3)
-    request = draw(st.lists(amounts, min_size=kinds, max_size=kinds))
-    free = draw(st.lists(st.lists(st.integers(-2, 9), min_size=3, max_size=3), min_size=nodes, max_size=nodes))
-    yes = st.lists(st.booleans(), min_size=nodes, max_size=nodes)
-    allowed = draw(st.lists(yes, min_size=kinds, max_size=kinds))
-    classes = draw(st.lists(st.integers(0, kinds - 1), min_size=pods, max_size=pods))
-    where = draw(st.lists(st.integers(0, nodes - 1), min_size=pods, max_size=pods)) if nodes else []
-    return request, free, allowed, classes if nodes else [], where, draw(yes)
 
 
 def arrays(request, free, allowed):

@@ -25,7 +25,7 @@ from k8slab.domain.moving import (
 from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.errors import InputError
 from k8slab.state import ClusterState
-from tests.strategies import examples
+from tests.strategies import at_least, examples
 
 OWNED = PodSpec(owner=Owner("apps/v1", "ReplicaSet", "web"))
 
@@ -86,7 +86,7 @@ def test_equals_one_node_at_a_time(case):
         assert list(zip(mine["pod"], mine["target"], strict=True)) == (moves or [])
 
 
-@settings(max_examples=10, deadline=None)
+@settings(max_examples=at_least(10), deadline=None)
 @given(shelves())
 def test_pods_that_look_at_others_are_tried_alike_where_the_rules_bind_nobody(case):
     nodes, pods = case

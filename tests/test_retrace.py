@@ -14,11 +14,11 @@ from k8slab.experiments.retrace import Retrace
 from k8slab.policies import gpu_policy_names, policy
 from tests.scenarios import KINDS, Object, policy_of, rarely, sequences, workload_of
 from tests.strategies import examples
-from tests.test_departures import departures
-from tests.test_gpu_kernels import CASES
-from tests.test_gpu_policies import cluster_of as gpu_cluster_of
-from tests.test_gpu_policies import workload_of as gpu_workload_of
-from tests.test_kube_properties import kept
+from tests.support.departures import departures
+from tests.support.gpu_cases import CASES
+from tests.support.gpu_inputs import cluster_of as gpu_cluster_of
+from tests.support.gpu_inputs import workload_of as gpu_workload_of
+from tests.support.snapshots import kept
 
 
 @st.composite

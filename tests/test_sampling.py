@@ -22,9 +22,9 @@ from tests.kube.sampling import Search
 from tests.kube.scenario import step
 from tests.scenarios import cluster_of, policy_of, sequences, workload_of
 from tests.strategies import examples
-from tests.test_full_form import inputs_of
-from tests.test_full_form import node as node_of
-from tests.test_full_form import pod as pod_of
+from tests.support.constrained_pods import inputs_of
+from tests.support.constrained_pods import node as node_of
+from tests.support.constrained_pods import pod as pod_of
 
 PERCENTAGES = st.sampled_from([0, 1, 30, 50, 70, 100])
 AT_LEAST = st.integers(1, 4)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import threading
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -37,8 +36,9 @@ from k8slab.simulation import (
     Usage,
     Weibull,
 )
+from tests.support.paths import SHARED
 
-TRACES = Path(__file__).parents[2] / "shared" / "data" / "traces"
+TRACES = SHARED / "data" / "traces"
 NODES = Cluster.of(["a", "b"], [[4000, 4000], [8000, 8000], [20, 20]])
 SHAPE = Workload.of(["s"], [[500, 500, 1]])
 

@@ -22,6 +22,7 @@ from k8slab.experiments.statistics import (
     seeds_needed,
     sign_flip_p,
 )
+from tests.strategies import at_least
 
 samples = st.lists(st.floats(-1e6, 1e6), min_size=2, max_size=12)
 
@@ -70,7 +71,7 @@ def test_interval_holds_the_mean_and_stays_within_the_sample(values: list[float]
 
 
 @given(samples, st.integers(-10, 10))
-@settings(max_examples=25)
+@settings(max_examples=at_least(25))
 def test_interval_moves_with_the_sample(values: list[float], shift: int) -> None:
     here, there = bootstrap_mean(values), bootstrap_mean([value + shift for value in values])
     assert there.low - here.low == pytest.approx(shift, abs=1e-6)

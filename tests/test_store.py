@@ -10,30 +10,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-import k8slab
 from k8slab import raft
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.scenario import scenario_of
-from k8slab.simulation import Deployment, PodStream, Store
-from k8slab.simulation.arrivals import Poisson
+from k8slab.simulation import Store
 from k8slab.simulation.faults import ListedFailures
 from k8slab.simulation.store import StoreRun, commit_latencies
 from tests.samples import chance_of
-from tests.strategies import examples
+from tests.strategies import at_least, examples
+from tests.support.store_runs import simulation, stored_run
 
 MS, SECOND = 1_000_000, 1_000_000_000
-
-
-def simulation(store, **more):
-    cluster = k8slab.Cluster.synthetic(nodes=4)
-    web = Deployment("web", replicas=6, requests={"cpu": "500m", "memory": "1Gi"})
-    stream = PodStream("batch", k8slab.Workload.synthetic(pods=20, classes=3), Poisson(every="20s"), "2m")
-    return k8slab.Simulation(cluster, [web, stream], store=store, seed=3, **more)
-
-
-def stored_run():
-    return simulation(Store(losses=[{"at": "2m", "duration": "1m", "members": 2}])).run("10m")
 
 
 def a_run_of(store, until_ns=3600 * SECOND, seed=0):
@@ -105,7 +93,7 @@ def test_one_that_is_never_back_leaves_the_cluster_without_a_leader_for_good():
 
 
 @given(st.sampled_from([1, 3, 5]), st.floats(20, 2000), st.floats(5, 500), st.integers(0, 2**32))
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=at_least(30), deadline=None)
 def test_nobody_leads_exactly_while_there_is_no_majority_and_a_moment_longer(members, mtbf, repair, seed):
     store = Store(members=members, mtbf=f"{mtbf}s", repair=f"{repair}s")
     run = a_run_of(store, seed=seed)

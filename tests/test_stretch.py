@@ -32,6 +32,7 @@ from k8slab.simulation.world import World
 from k8slab.state import VERBS, ClusterState
 from tests.players import MostFree, MostFreePlayer
 from tests.strategies import examples
+from tests.support.traces import PODS, columns, trace
 
 KUBE = policy("kube-default")
 NODES = Cluster.of(["a", "b", "c"], [[1000, 1000, 600], [1000, 1000, 1000], [5, 5, 5]])
@@ -42,24 +43,6 @@ def lived(parts: list[Part], until_ns: int, placer: Any, cluster: Cluster = NODE
     world.calendar.run_until(until_ns)
     world.state.check()
     return world
-
-
-def columns(state: ClusterState) -> dict[str, list[Any]]:
-    names = ("pod_alive", "pod_phase", "pod_node", "pod_last_node", "pod_started", "pod_runs_ns", "pod_ready_ns",
-             "requested")  # fmt: skip
-    return {**{name: getattr(state, name).tolist() for name in names},
-            **{name: column.tolist() for name, column in state.journal.columns().items()}}  # fmt: skip
-
-
-def trace(rows: list[tuple[int, int, int, int]]) -> Workload:
-    """(arrival, duration, cpu, priority) of each pod; they arrive in this order where they come together."""
-    at, lasting, cpu, priority = (np.array(column) for column in zip(*rows, strict=True))
-    requests = np.stack([cpu, np.full(len(rows), 100), np.ones(len(rows), dtype=np.int64)], axis=1)
-    pods = Workload.of([f"p{i}" for i in range(len(rows))], requests, priority=priority)
-    return pods.with_times(at, lasting)
-
-
-PODS = st.tuples(st.integers(0, 40), st.integers(0, 25), st.sampled_from([100, 300, 500, 700]), st.integers(0, 1))
 
 
 @settings(max_examples=examples(150), deadline=None)

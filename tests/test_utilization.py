@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from fractions import Fraction
-from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -16,9 +15,7 @@ from hypothesis.extra.numpy import arrays
 from k8slab.analysis.utilization import imbalance_percent, utilization_over_time, utilization_quantiles
 from k8slab.analysis.utilization import stranded as stranded_frame
 from k8slab.analysis.utilization import utilization as utilization_frame
-from k8slab.datasets import Cluster, Workload
 from k8slab.domain.columns import Codes, to_read
-from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.kernels.utilization import (
     dominant_and_spread,
@@ -39,6 +36,7 @@ from tests.naive_utilization import (
     naive_utilization,
     naive_window_mean,
 )
+from tests.support.placements import GIB, small_placement
 
 AMOUNT = st.one_of(st.integers(0, 9), st.integers(0, 2**44))
 
@@ -194,39 +192,6 @@ def test_multiply_divide_equals_python(a: int, b: int, c: int) -> None:
 
 
 # --- frames
-
-GIB = 2**30
-
-
-def small_placement() -> Any:
-    """Four nodes in two zones and none, a gpu on one; three pods placed, one not, one bound before, foreign usage.
-
-    cpu in milli: n0 has 4000 with 1000 + 500 + 250 bound, n1 4000 with 2000, n2 8000 idle, n3 8000 with 100 foreign.
-    """
-    schema = ResourceSchema.of(["gpu"])
-    foreign = np.zeros((4, 4), dtype=np.int64)
-    foreign[:2, 3] = 100, GIB
-    bound = Workload.of(["old"], [[250, GIB, 1, 0]], schema, namespaces=Codes.of(["ops"]))
-    cluster = Cluster.of(
-        ["n0", "n1", "n2", "n3"],
-        [[4000, 4000, 8000, 8000], [8 * GIB] * 4, [10] * 4, [0, 0, 0, 1000]],
-        schema,
-        labels={
-            "topology.kubernetes.io/zone": Codes.of(["west", "east", "west", None]),
-            "disk": Codes.of(["ssd", "ssd", "hdd", "hdd"]),
-        },
-        foreign=foreign, bound=bound, bound_node=[0],
-    )
-    workload = Workload.of(
-        ["a", "b", "c", "d"],
-        [[1000, 2 * GIB, 1], [500, GIB, 1], [2000, 4 * GIB, 1], [99_000, GIB, 1]],
-        namespaces=Codes.of(["web", "ops", "web", "huge"]),
-        labels={"app": Codes.of(["shop", None, "shop", "sim"])},
-    )
-    rows = np.array([0, 0, 1, -1])
-    return SimpleNamespace(
-        cluster=cluster, workload=workload, node_rows=rows, rows_at_end=rows, bound_rows_at_end=cluster.bound_node
-    )
 
 
 def test_utilization_by_node_by_hand() -> None:

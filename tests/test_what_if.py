@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pytest
 
@@ -11,9 +9,10 @@ import k8slab
 from k8slab.errors import InputError
 from k8slab.experiments.placement import Placement
 from k8slab.experiments.what_if import weight_flips
+from tests.support.paths import SHARED
 
 FACTORS = (0.0, 0.5, 3.0)
-DUMPS = Path(__file__).parents[2] / "shared" / "data" / "kubernetes"
+DUMPS = SHARED / "data" / "kubernetes"
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,1 @@
+"""Builders, strategies and paths that several test files use."""

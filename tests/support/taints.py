@@ -1,0 +1,10 @@
+"""Predicates on the taints of generated nodes."""
+
+from __future__ import annotations
+
+from k8slab.domain.columns import NodeColumns
+
+
+def dislikes(nodes: NodeColumns) -> bool:
+    """Whether the taints that are in use hold a PreferNoSchedule one."""
+    return any(taint.effect == "PreferNoSchedule" for taints in nodes.taints.values for taint in taints)
