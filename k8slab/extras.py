@@ -1,0 +1,34 @@
+"""Installation hints for optional dependencies."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from importlib.util import find_spec
+
+# The extras of pyproject.toml that the package imports.
+REQUIREMENTS = {"parquet": ("pyarrow>=18",)}
+
+
+def install_hint(extra: str) -> str:
+    """Return a shell command that installs an extra's packages into the running environment.
+
+    The command names the packages because k8slab is not on PyPI, and the interpreter because its
+    virtual environment may not be activated.
+
+    Parameters
+    ----------
+    extra : str
+        A key of `REQUIREMENTS`.
+    """
+    python = subprocess.list2cmdline([sys.executable]) if os.name == "nt" else shlex.quote(sys.executable)
+    packages = " ".join(f'"{requirement}"' for requirement in REQUIREMENTS[extra])
+    install = f"{python} -m pip install {packages}"
+    if find_spec("pip"):
+        return install
+    if shutil.which("uv"):  # uv creates environments without pip
+        return f"uv pip install --python {python} {packages}"
+    return f"{python} -m ensurepip && {install}"
