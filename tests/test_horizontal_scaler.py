@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from k8slab.application.event_log import EventLog
 from k8slab.application.horizontal_scaler import HorizontalScaler, ScaledWorkload
 from k8slab.domain.autoscaling.values import (
     HorizontalPodAutoscaler,
+    HpaConfig,
     MetricSpec,
     MetricUnavailable,
     ScalingPolicy,
@@ -96,7 +97,7 @@ class Metrics:
 class Bench:
     """A cluster with workloads, driven by hand under one HorizontalScaler."""
 
-    def __init__(self, hpas, replicas, compiled, steady=False, targets=None):
+    def __init__(self, hpas, replicas, compiled, steady=False, targets=None, **options):
         self.clock = VirtualClock()
         self.state = ClusterState(SCHEMA, clock=self.clock)
         self.state.add_nodes(["n"], SCHEMA.vector({"cpu": 10**9, "memory": 2**60, "pods": 10**6})[:, None])
@@ -105,7 +106,9 @@ class Bench:
         workloads = [
             ScaledWorkload(f"a{n}", f"w{w}", hpa) for n, (w, hpa) in enumerate(zip(targets, hpas, strict=True))
         ]
-        self.scaler = HorizontalScaler(self.state, self.scale, self.metrics, self.sink, workloads, compiled=compiled)
+        self.scaler = HorizontalScaler(
+            self.state, self.scale, self.metrics, self.sink, workloads, compiled=compiled, **options
+        )
         self.made = 0
 
     def pod(self, owner, request=500, startup_s=0, bound=True):
@@ -171,7 +174,7 @@ def autoscalers(draw):
     behavior = draw(st.booleans())
     least = draw(st.integers(0, 3))
     return HorizontalPodAutoscaler(
-        max(1, least + draw(st.integers(0, 12))), least, tuple(draw(st.lists(METRICS, min_size=1, max_size=2))),
+        max(1, least + draw(st.integers(0, 12))), least, tuple(draw(st.lists(METRICS, min_size=1, max_size=3))),
         with_defaults(draw(RULES), draw(RULES), 60) if behavior else None,
     )  # fmt: skip
 
@@ -225,6 +228,16 @@ def act(bench: Bench, step) -> None:
         }[kind]()
 
 
+def without_cpu_request(*more_metrics):
+    """An example in which a pod requests no CPU, but the metrics report a request for one of its containers."""
+    of_pod = MetricSpec("Resource", "Utilization", 1, "cpu")
+    of_container = MetricSpec("ContainerResource", "Utilization", 1, "cpu", "app")
+    autoscaler = HorizontalPodAutoscaler(1, 0, (of_pod, of_container, *more_metrics), with_defaults(None, None, 60))
+    return example(hpas=[autoscaler] * 3, shared=False, acts=[("pod", 0, 0, False, 0), ("wait", 1)])
+
+
+@without_cpu_request()
+@without_cpu_request(MetricSpec("Resource", "Utilization", 1, "memory"))
 @settings(max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(autoscalers(), min_size=3, max_size=3), st.booleans(), ACTS)
 def test_the_compiled_pass_is_the_scalar_rule(hpas, shared, acts):
@@ -283,6 +296,13 @@ def test_steps_up_at_most_double_or_go_to_four(compiled):
         wanted.append(bench.scale.wanted[0])
         bench.clock.advance(15)
     assert wanted == [4, 8, 16, 20]
+
+
+def test_hpa_reads_requests_with_pod_level_resources_disabled(compiled):
+    bench = Bench([hpa()], [2], compiled, config=HpaConfig(pod_level_resources=False))
+    old_pods(bench, 2, 600)
+    bench.sync()
+    assert bench.scale.wanted == [4]
 
 
 def test_steps_down_wait_for_five_minutes(compiled):

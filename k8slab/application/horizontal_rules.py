@@ -332,15 +332,6 @@ def scaled_pod(
 ) -> ScaledPod:
     """A pod as the scalar rule takes it."""
     row = pods.row[i]
-    containers: dict[str, dict[str, int]] = {}
-    # What the pod requests as a whole is said by itself, so that its named containers don't add to it.
-    whole: dict[str, int] = {}
-    for m, metric in zip(numbers, specs, strict=True):
-        if metrics.kind[m] <= AVERAGE and not metrics.failed[m]:
-            asked = containers.setdefault(metric.container, {}) if metric.container else whole
-            request = _request(i, m, pods, metrics)
-            if request:
-                asked[metric.resource] = request
     phase, ready_ns, start_ns = pods.phase[row], int(pods.ready_ns[row]), int(pods.started_ns[row])
     ready = ready_ns <= now_ns
     changed_ns = ready_ns if ready else int(pods.unready_ns[row])
@@ -351,9 +342,26 @@ def scaled_pod(
         None if changed_ns == NEVER else changed_ns,
         None if start_ns == NEVER else start_ns,
         deleting=bool(not pods.alive[row] or pods.leaving[row] or phase == pods.failed),
-        containers=tuple(ScaledContainer(name, asked) for name, asked in containers.items()) or (ScaledContainer(""),),
-        pod_requests=whole,
+        containers=_containers(i, pods, metrics, numbers, specs),
     )
+
+
+def _containers(
+    i: int, pods: Pods, metrics: Metrics, numbers: range, specs: Sequence[MetricSpec]
+) -> tuple[ScaledContainer, ...]:
+    """Return the containers that the metrics name, and an unnamed one with the rest of the pod's requests."""
+    read = {
+        (metric.container or "", metric.resource): _request(i, m, pods, metrics)
+        for m, metric in zip(numbers, specs, strict=True)
+        if metrics.kind[m] == UTILIZATION and not metrics.failed[m]
+    }
+    named = {name: {resource: read.get((name, resource), 0) for _, resource in read} for name, _ in read if name}
+    rest = {
+        resource: total - sum(requests[resource] for requests in named.values())
+        for (name, resource), total in read.items()
+        if not name
+    }
+    return tuple(ScaledContainer(name, requests) for name, requests in {**named, "": rest}.items())
 
 
 def reading(m: int, metric: MetricSpec, mine: Sequence[int], pods: Pods, metrics: Metrics, window_ns: int) -> Reading:
@@ -362,6 +370,9 @@ def reading(m: int, metric: MetricSpec, mine: Sequence[int], pods: Pods, metrics
         return MetricUnavailable("api_error", f"{metric.type} metric {metric.name!r} can't be read")
     if metrics.kind[m] > AVERAGE:
         return (int(metrics.value[m]),)
+    # The columns store a missing request as 0.
+    if metrics.kind[m] == UTILIZATION and not all(_request(i, m, pods, metrics) for i in mine):
+        return MetricUnavailable("missing_request", f"a pod has no {metric.resource} request")
     column, resource = metrics.column[m], metrics.resource[m]
     used, taken_ns = (
         (pods.used[column] * metrics.factor[m], pods.taken_ns)
