@@ -148,7 +148,9 @@ def test_equal_shares_keep_their_order():
         ([], -1),
         ([(30, 6), (90, 5)], 1),  # 6 - 6/2 = 3, 5 - 5/5 = 4
         ([(30, 6), (30, 6)], 1),  # the later of equals
-        ([(101, 9)], -1),
+        ([(101, 9)], 0),  # whether a pod fits is found out when it is packed
+        ([(70, 3), (2, 50)], 0),  # 50 small pods count as one node, despite the limit of 10 pods
+        ([(100, 5), (34, 5)], 0),  # a total of 170 counts as two nodes, although packing needs three
     ],
 )
 def test_which_group_is_extrapolated(groups, best):

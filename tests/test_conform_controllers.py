@@ -109,7 +109,22 @@ def test_a_try_tells_who_was_handed_out_and_who_is_to_retry_is_due_at_the_next()
     added = [{"op": "add", "value": name} for name in ("a", "b", "c")]
     tries = [{"op": "try", "answers": {"b": "retry_later"}}, {"op": "order"}, {"op": "try", "answers": {}}]
     asked = {"kind": "queue", "operations": [*added, *tries, {"op": "order"}]}
-    assert KINDS["queue"](asked) == {"results": [["a", "c"], ["b"], ["b"], []]}
+    assert KINDS["queue"](asked) == {"results": [["a", "b", "c"], ["b"], ["b"], []]}
+
+
+@pytest.mark.parametrize("op", ["negatives", "is_negative"])
+def test_negative_resources_are_listed_by_name(op):
+    asked = {"op": op, "a": {"pods": "-1", "memory": "1Mi", "cpu": "-5m", "services": "0"}, "b": None}
+    assert KINDS["lists"](asked) == {"result": ["cpu", "pods"]}
+
+
+@pytest.mark.parametrize(
+    ("allowed", "reason"), [(0, "InsufficientPods"), (1, "InsufficientPods"), (2, "SufficientPods")]
+)
+def test_budget_condition_after_eviction_follows_remaining_disruptions(allowed, reason):
+    budget = {"disruptions_allowed": allowed, "current_healthy": 4, "desired_healthy": 2, "selector": "matching"}
+    asked = {"policy": None, "pod": {"phase": "Running", "ready": "True"}, "budget": budget}
+    assert KINDS["eviction"](asked)["condition_reason_after"] == reason
 
 
 def test_priorities_that_cannot_be_read_prefer_no_group():

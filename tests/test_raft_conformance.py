@@ -12,7 +12,15 @@ from k8slab.domain.raft import Raft
 from k8slab.errors import InputError
 from k8slab.experiments.conform_raft import RaftSuite
 from k8slab.experiments.conformance import Case, conform, suite
-from k8slab.experiments.raft_conformance.codec import force, message_in, message_out, name, progress_out
+from k8slab.experiments.raft_conformance.codec import (
+    force,
+    message_in,
+    message_out,
+    name,
+    progress_out,
+    state_in,
+    state_out,
+)
 from k8slab.experiments.raft_conformance.member import deliver
 from tests.support.paths import SHARED
 
@@ -252,3 +260,15 @@ def test_schedules_that_nobody_recorded_are_played_to_their_end():
         played = judge(case)
         assert isinstance(played.actual, list)
         assert len(played.actual) == len(case["steps"])
+
+
+def test_restored_leader_sends_no_append_after_snapshot_is_acknowledged():
+    follower = {"match": 0, "next": 8, "state": "snapshot", "pending_snapshot": 7}
+    state = state_out(Raft(name(1), [name(1), name(2)])) | {
+        "role": "leader", "lead": 1, "term": 2, "log_base": [7, 2], "commit": 7, "applied": 7, "stable": 7,
+        "progress": {"1": {"match": 7, "next": 8, "state": "replicate"}, "2": follower},
+    }  # fmt: skip
+    raft = state_in(state, {"election_tick": 10, "heartbeat_tick": 1})
+    deliver(raft, {"type": "append_resp", "from": 2, "to": 1, "term": 2, "index": 7})
+    assert raft.tracker.progress[name(2)].state == "replicate"
+    assert raft.messages == []

@@ -72,17 +72,16 @@ def estimate(
 
 
 def fastpath_group(groups: Iterable[PodGroup], node: NodeShape) -> int:
-    """Which group's node count may best be extrapolated from one packed node; -1 for none.
+    """Select the group whose node count is extrapolated from one packed node; -1 if none qualifies.
 
-    The one that saves the most tries, pods - pods / nodes in whole numbers, the later one of
-    equals; never one with a topology spread, not even a soft one, nor one whose pod fits no node.
+    The group that saves the most attempts, pods - pods // nodes, wins; the later one on a tie.
+    Groups with a topology spread constraint, hard or soft, do not qualify.
     """
     best, most = -1, -1
     for number, group in enumerate(groups):
-        fitting = _fitting(group.pod, node)
-        if group.pod.spread or not fitting or not group.count:
+        if group.pod.spread or not group.count:
             continue
-        nodes = -(-group.count // fitting)
+        nodes = _nodes_for_total_request(group, node)
         saved = group.count - group.count // nodes
         if saved >= most:
             best, most = number, saved
@@ -158,13 +157,7 @@ class _Packing:
         self.added.append(name)
 
 
-def _fitting(pod: PodShape, node: NodeShape) -> int:
-    """How many such pods an empty node takes."""
-    limits = [node.max_pods]
-    if pod.cpu_milli:
-        limits.append(node.cpu_milli // pod.cpu_milli)
-    if pod.memory_bytes:
-        limits.append(node.memory_bytes // pod.memory_bytes)
-    if pod.host_ports:
-        limits.append(1)
-    return max(0, min(limits))
+def _nodes_for_total_request(group: PodGroup, node: NodeShape) -> int:
+    """Divide total CPU and memory by capacity. As in cluster-autoscaler, pod limits and host ports are ignored."""
+    amounts = (group.pod.cpu_milli, node.cpu_milli), (group.pod.memory_bytes, node.memory_bytes)
+    return max([1, *(-(-group.count * request // capacity) for request, capacity in amounts if capacity)])

@@ -158,8 +158,9 @@ _LISTS: dict[str, Callable[..., Any]] = {
     "is_zero": resource_lists.is_zero,
     "remove_zeros": resource_lists.remove_zeros,
     "is_negative": resource_lists.negative,
+    "negatives": resource_lists.negative,
 }
-_OF_ONE = ("is_zero", "remove_zeros", "is_negative")
+_OF_ONE = ("is_zero", "remove_zeros", "is_negative", "negatives")
 
 
 def _lists(case: Json) -> Json:

@@ -48,7 +48,10 @@ def _eviction(case: Json) -> Json:
     given, budget = case["pod"], case["budget"]
     pod = EvictedPod("pod", given.get("phase") or "", given.get("ready") == "True", given.get("deleting", False))
     spec = BudgetSpec(unhealthy_pod_eviction_policy=case["policy"])
-    status = BudgetStatus(budget["disruptions_allowed"], budget["current_healthy"], budget["desired_healthy"])
+    # A case omits the condition. The disruption controller sets it together with the counts.
+    allowed = budget["disruptions_allowed"]
+    reason = "SufficientPods" if allowed > 0 else "InsufficientPods"
+    status = BudgetStatus(allowed, budget["current_healthy"], budget["desired_healthy"], reason=reason)
     matching = [(spec, status)] if budget["selector"] != "not matching" else []
     answer = admit_eviction(pod, matching, 0, dry_run=case.get("dry_run", False))
     after = answer.status if answer.status is not None else status

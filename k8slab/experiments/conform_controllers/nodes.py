@@ -193,8 +193,7 @@ def _queue(case: Json) -> Json:
             results.append(list(queue))
         elif op == "try":
             refused = {name for name, answer in operation.get("answers", {}).items() if answer != "success"}
-            offered = queue.hand_out(_all_but(refused), now_ns)
-            results.append([name for name in offered if name not in refused])
+            results.append(queue.hand_out(_all_but(refused), now_ns))
         else:
             raise UnknownName("queue operation", op, ("add", "remove", "clear", "order", "try"))
     return {"results": results}

@@ -208,6 +208,9 @@ def state_in(state: Json, config: Json) -> Raft:
     settings = config_in(config, pre_vote=state["pre_vote"], check_quorum=state["check_quorum"])
     raft = Raft(name(state["id"]), membership_in(state["conf"]), config=settings, log=_log_in(state, settings))
     force(raft, state)
+    # A recorded state omits the commit index sent to each follower, but a pending snapshot implies it.
+    for progress in raft.tracker.progress.values():
+        progress.sent_commit = progress.pending_snapshot
     return raft
 
 
