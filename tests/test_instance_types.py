@@ -198,7 +198,6 @@ def test_the_cluster_of_groups():
     assert cluster.labels["team"].to_array().tolist() == [None, None, "ml"]
     with pytest.raises(InputError, match="two node groups are named 'web'"):
         cluster_of([groups[0], groups[0]])
-    with pytest.raises(InputError, match="no group starts with a node"):
-        cluster_of([NodeGroup(name="web", instance_type=SMALL)])
+    assert len(cluster_of([NodeGroup(name="web", instance_type=SMALL)])) == 0
     with pytest.raises(InputError, match="with it 3 of instance type 'gpu' are there from the start, of 2"):
         cluster_of([NodeGroup(name="ml", instance_type=gpu, initial=3)])

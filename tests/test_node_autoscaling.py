@@ -868,8 +868,7 @@ def test_a_scenario_file_may_have_one():
     alone = {"deployment": [{"name": "app", "requests": {"cpu": "1", "memory": "1Gi"}}]}
     started = scenario_of({**alone, "autoscaler": [{"kind": "cluster", "groups": groups}]}).simulation.cluster
     assert started.names.to_array().tolist() == ["web-0"]
-    with pytest.raises(InputError, match=r"no \[cluster\], and of the autoscalers: no group starts with a node"):
-        scenario_of({**alone, "autoscaler": [{"kind": "karpenter"}]})
+    assert len(scenario_of({**alone, "autoscaler": [{"kind": "karpenter"}]}).simulation.cluster) == 0
     with pytest.raises(InputError, match=r"unknown expander 'cheapest'"):
         scenario_of(
             {

@@ -126,6 +126,8 @@ class Calendar:
     """
 
     leaper: LeaperPort | None = None
+    # Rounds allowed per instant in addition to ROUNDS, for work that is known to be sequential and finite.
+    extra_rounds = 0
 
     def __init__(
         self,
@@ -192,7 +194,7 @@ class Calendar:
         """Run all that are due now, again until none is; False if nobody was."""
         now_ns = self._clock.now()
         with self._lock:
-            for round_number in range(ROUNDS):
+            for round_number in range(ROUNDS + self.extra_rounds):
                 ran = self._round(now_ns)
                 if not ran:
                     return round_number > 0

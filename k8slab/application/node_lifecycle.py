@@ -36,6 +36,9 @@ from k8slab.errors import InputError
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
 # The controller looks at its queues ten times a second.
 TAINT_PERIOD_NS: Final = SECOND_NS // 10
+# A pod that tolerates a taint for 0 s can be bound, evicted and replaced forever. In Kubernetes each cycle takes a
+# few API requests. Here it takes this long, so that the clock advances.
+REPEAT_EVICTION_NS: Final = SECOND_NS
 UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
 _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
@@ -64,7 +67,7 @@ class NodeLifecycleController:
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
         "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_states", "_timers",
-        "_were_silent", "_zone_of", "_zones",
+        "_evicted_ns", "_were_silent", "_zone_of", "_zones",
     )  # fmt: skip
 
     def __init__(
@@ -102,6 +105,7 @@ class NodeLifecycleController:
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
         self._due: list[tuple[int, int, int, EvictionTimer, Ints]] = []
         self._numbers = 0
+        self._evicted_ns: int | None = None
         # What every pass so far would have found: passes that find nothing new aren't made.
         self._know_nodes()
         silent = self._silent()
@@ -353,6 +357,8 @@ class NodeLifecycleController:
                 )
             timer = known[case]
             if timer is not None:
+                if timer.fires_ns == came[pod] == self._evicted_ns == now_ns:
+                    timer = EvictionTimer(now_ns, now_ns + REPEAT_EVICTION_NS)
                 timers[pod] = timer
                 if timer != before.get(pod):
                     groups.setdefault(timer, []).append(pod)
@@ -370,6 +376,8 @@ class NodeLifecycleController:
             here = mine[self._state.pod_node[mine] == row]
             keys = ", ".join(taint.key for taint in _no_execute(self._taints(row)))
             self._evictor.delete(here, f"taint {keys}", now_ns)
+            if len(here):
+                self._evicted_ns = now_ns
 
     # -- telling ------------------------------------------------------------------------------------
 

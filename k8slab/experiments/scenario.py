@@ -10,6 +10,8 @@ from importlib import import_module, resources
 from pathlib import Path
 from typing import Any, Final, Never
 
+import numpy as np
+
 from k8slab.application.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.taints import parse_tolerations
@@ -21,6 +23,7 @@ from k8slab.experiments.simulation import Simulation
 from k8slab.policies import gpu_policy_names, policy, policy_names
 from k8slab.simulation.arrivals import ARRIVALS, Replay
 from k8slab.simulation.distributions import DISTRIBUTIONS
+from k8slab.simulation.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.store import Store
 from k8slab.simulation.usage import Load, Usage
 from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet
@@ -95,7 +98,7 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
     reader.known_keys(settings, TOP, source)
     cluster = reader.cluster(settings)
     parts = reader.parts(settings, cluster)
-    if not parts:
+    if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; wanted at least one trace, stream, {', '.join(WORKLOADS)}")
     name = settings.get("policy", "kube-default")
     if not isinstance(name, str) or name not in (*policy_names(), *gpu_policy_names()):
@@ -103,13 +106,14 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
     until = settings.get("until", "1d")
     reader.checked("until", duration_ns, until, "", least_ns=1)
     faults = reader.named(settings, "fault", FAULTS)
-    check_faults(reader, settings, faults, cluster)
+    autoscalers = reader.named(settings, "autoscaler", AUTOSCALERS)
+    check_faults(reader, settings, faults, cluster, autoscalers)
     namespaces = reader.namespaces(settings)
     classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
     reader.checked("[priority_classes]" if classes else "", all_rules, namespaces, classes)
     simulation = reader.checked(
         "", Simulation, cluster, parts,
-        autoscalers=reader.named(settings, "autoscaler", AUTOSCALERS),
+        autoscalers=autoscalers,
         faults=faults,
         health=health_of(reader, settings, cluster, parts),
         store=reader.build(Store, settings["store"], "[store]") if "store" in settings else None,
@@ -154,6 +158,9 @@ class _Reader:
         if "nodes" not in table:
             wanted = 'wanted nodes = 100 or file = "nodes.csv"'
             raise InputError(f"{self.source}, [cluster]: neither nodes nor file; {wanted}")
+        if table == {"nodes": 0} and "autoscaler" in settings:
+            schema = self.started_cluster(settings).schema
+            return Cluster.of([], np.zeros((len(schema), 0), dtype=np.int64), schema)
         made: Cluster = self.checked("[cluster]", Cluster.synthetic, **table)
         return made
 
@@ -274,8 +281,9 @@ class _Reader:
                 specs=Codes.constant(like.pod_spec(), 1) if like.spec else None,
             )  # fmt: skip
         self.known_keys(table, ("classes", "pods", "seed"), where)
-        sizes = {"pods": 10 * len(cluster), "classes": 20, "seed": 0, **table}
-        made: Workload = self.checked(where, Workload.synthetic, **sizes, cluster=cluster)
+        # Without initial nodes, the pods are sized for a synthetic cluster.
+        sizes = {"pods": 10 * len(cluster) or 100, "classes": 20, "seed": 0, **table}
+        made: Workload = self.checked(where, Workload.synthetic, **sizes, cluster=cluster or None)
         return made
 
     def distribution(self, value: Any, where: str) -> Any:
@@ -292,6 +300,8 @@ class _Reader:
             given = {k: v for k, v in table.items() if k != "kind"}
             if isinstance(given.get("catalogue"), str):
                 given["catalogue"] = str(self.folder / given["catalogue"])
+            if name == "horizontal":
+                given = self.checked(where, autoscaler_arguments, given)
             found.append(self.build(made, given, where, extra=("kind",)))
         return found
 

@@ -16,6 +16,7 @@ from k8slab.simulation.drains import Drain
 from k8slab.simulation.fault_times import FaultTargets
 from k8slab.simulation.faults import KINDS
 from k8slab.simulation.health import DisruptionBudget, Health
+from k8slab.simulation.node_labels import launch_labels
 from k8slab.simulation.workloads import DaemonSet, Deployment, Job, StatefulSet
 from k8slab.units import duration_ns
 
@@ -59,9 +60,11 @@ def health_of(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequenc
     return made
 
 
-def check_faults(reader: _Reader, settings: Table, faults: Sequence[Fault], cluster: Cluster) -> None:
+def check_faults(
+    reader: _Reader, settings: Table, faults: Sequence[Fault], cluster: Cluster, autoscalers: Sequence[object] = ()
+) -> None:
     """Raise for a fault on a node, label or value that isn't there, before anything runs."""
-    targets = FaultTargets(cluster.names, cluster.labels)
+    targets = FaultTargets(cluster.names, cluster.labels, launch_labels(autoscalers))
     for (_, where), fault in zip(reader.tables(settings, "fault"), faults, strict=True):
         reader.checked(where, fault.draw, targets, 1, np.random.default_rng(0))
 

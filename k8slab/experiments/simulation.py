@@ -34,7 +34,7 @@ Progress = bool | Callable[[int], None]
 class Simulation:
     """What is to be simulated; `run` makes a run of it, as often as you like, the same each time.
 
-    cluster     : the nodes, and what already runs there
+    cluster     : the nodes, and what already runs there; it may be empty, for a node autoscaler to fill
     workload    : a Workload, whose pods come at its arrival_ns (at once, if it has none) and run for its
                   duration_ns (on and on); or a PodStream, Deployment, StatefulSet, Job or DaemonSet; or several
     autoscalers : of k8slab.simulation.autoscalers
@@ -70,15 +70,16 @@ class Simulation:
         seed: int = 0,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
+        from k8slab.simulation.node_labels import launch_labels, warn_of_missing_labels
 
         if not isinstance(cluster, ClusterType):
             raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster")
-        if not len(cluster):
-            raise InputError("cannot simulate a cluster without nodes")
         self.cluster = cluster
         self.parts = _parts_of(workload)
         _check_resources(self.parts, cluster)
         self.autoscalers = listed(autoscalers, "autoscalers", "autoscalers")
+        if launched := launch_labels(self.autoscalers):
+            warn_of_missing_labels(self.parts, cluster, launched)
         self.faults = listed(faults, "faults", "faults")
         self.health = health
         self.store = store
@@ -168,8 +169,11 @@ class Simulation:
         from k8slab.simulation.engine import new_world
         from k8slab.simulation.evicting import end_those_leaving
         from k8slab.simulation.health import build_health, build_preemption
+        from k8slab.simulation.node_labels import launch_labels
 
         world = new_world(self.cluster, self.parts, self.policy, self.seed, until_ns)
+        world.launch_labels = launch_labels(self.autoscalers)
+        world.calendar.extra_rounds = _sequential_pods(self.parts)
         if self.faults or self.health is not None:
             build_health(world, self.faults, self.health)
         else:
@@ -205,6 +209,14 @@ def _parts_of(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
             names = ", ".join(kind.__name__ for kind in kinds)
             raise InputError(f"workload holds a {type(part).__name__}; wanted one of {names}")
     return parts
+
+
+def _sequential_pods(parts: Sequence[Part]) -> int:
+    """Count the pods that may start one after another in a single instant, if they start or finish in no time."""
+    from k8slab.simulation.workloads import Job, StatefulSet
+
+    replicas = sum(part.replicas for part in parts if isinstance(part, StatefulSet))
+    return replicas + sum(part.completions for part in parts if isinstance(part, Job))
 
 
 def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:

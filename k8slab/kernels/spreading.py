@@ -136,7 +136,7 @@ def place_spread(pod_class, column, pod_row, board, rows, spreads, draws, promis
     column : int64[C]  each class's on the board; rows : int64[N] the state's row of each of its nodes
     """
     nodes, scratch = rows.shape[0], scratch_for(board)
-    held = np.empty((2, spreads.domain.max() + 1), dtype=np.int64)
+    held = np.empty((2, spreads.domain.max() + 1 if nodes else 1), dtype=np.int64)
     room = _Room(np.empty(nodes, dtype=np.int64), np.empty(nodes), np.empty(nodes), held)
     for i in range(pod_class.shape[0]):
         c, draw, own = pod_class[i], draw_for(pod_row[i], draws), np.int64(-1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
@@ -28,9 +29,10 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.simulation.descheduling import Descheduler
 from k8slab.simulation.distributions import Span
+from k8slab.simulation.hpa_manifest import behavior_arguments, metric_arguments, policy_arguments, rules_arguments
 from k8slab.simulation.karpenter import Karpenter
 from k8slab.simulation.metrics import Series, SimulatedMetrics, Source
 from k8slab.simulation.node_autoscalers import ClusterAutoscaler
@@ -49,6 +51,7 @@ _TARGETS: Final = {
 }
 _TARGET_TYPES: Final = {"utilization": "Utilization", "average": "AverageValue", "value": "Value"}
 T = TypeVar("T")
+Table = Mapping[str, Any]
 
 
 def _is_number(value: object) -> bool:
@@ -152,7 +155,7 @@ class ScalingBehavior:
     def __post_init__(self) -> None:
         if self.policies is not None:
             policies = listed(self.policies, "policies", "Policies, or of their keys and values")
-            _set(self, "policies", tuple(_made(Policy, one, "policies") for one in policies))
+            _set(self, "policies", tuple(_made(Policy, one, "policies", policy_arguments) for one in policies))
 
     def rules(self) -> ScalingRules:
         """As the rules want it. Raises InputError."""
@@ -201,9 +204,11 @@ class HorizontalAutoscaler:
     """A HorizontalPodAutoscaler of a deployment.
 
     name     : the deployment's by default
-    metrics  : by default cpu at 80 % of what is requested
+    metrics  : by default cpu at 80 % of what is requested. Each is a Metric, a mapping of its arguments, or an entry
+               of spec.metrics as in an autoscaling/v2 manifest; custom and external metrics also need `source`
     scale_up, scale_down : its behavior; without either, upstream's rules from before there was any
     flags    : the controller's; autoscalers with the same ones are looked at together
+    behavior : spec.behavior as in an autoscaling/v2 manifest, instead of scale_up and scale_down
 
     A target that can't be reached shows in the frame `scaling` and in the conditions:
     ScalingLimited with TooManyReplicas, or ScalingActive False where a metric can't be had.
@@ -217,6 +222,7 @@ class HorizontalAutoscaler:
     scale_down: ScalingBehavior | Mapping[str, Any] | None = None
     flags: AutoscalerFlags | Mapping[str, Any] = field(default_factory=AutoscalerFlags)
     name: str = ""
+    behavior: Table | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         _set(self, "name", self.name or self.deployment)
@@ -226,15 +232,34 @@ class HorizontalAutoscaler:
             if not self.metrics:
                 raise InputError("no metrics; wanted at least one")
             metrics = listed(self.metrics, "metrics", "Metrics, or of their keys and values")
-            _set(self, "metrics", tuple(_made(Metric, one, "metrics") for one in metrics))
+            _set(self, "metrics", tuple(_made(Metric, one, "metrics", metric_arguments) for one in metrics))
+            self._split_behavior()
             for side in ("scale_up", "scale_down"):
                 if getattr(self, side) is not None:
-                    _set(self, side, _made(ScalingBehavior, getattr(self, side), side))
+                    _set(self, side, _made(ScalingBehavior, getattr(self, side), side, rules_arguments))
             _set(self, "flags", _made(AutoscalerFlags, self.flags, "flags"))
             self.hpa()
+        for metric in self._metrics:
+            if metric.kind == "ContainerResource" and metric.container != self.deployment:
+                warnings.warn(
+                    f"{self}: container {metric.container!r} will report no metrics. A simulated pod has one "
+                    f"container, named after its Deployment; use container {self.deployment!r}.",
+                    InputWarning,
+                    stacklevel=3,
+                )
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"
+
+    def _split_behavior(self) -> None:
+        """Move `behavior` into `scale_up` and `scale_down`."""
+        if self.behavior is None:
+            return
+        if self.scale_up is not None or self.scale_down is not None:
+            raise InputError("behavior cannot be combined with scale_up or scale_down. Remove one of them.")
+        for side, rules in behavior_arguments(self.behavior).items():
+            _set(self, side, rules)
+        _set(self, "behavior", None)
 
     def hpa(self) -> HorizontalPodAutoscaler:
         """As the rules want it."""
@@ -435,12 +460,13 @@ def _whole_bounds(one: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
         raise InputError(f"{one}: min_replicas={least} is above max_replicas={most}")
 
 
-def _made(kind: type[T], value: Any, where: str) -> T:
+def _made(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
     """A value, or one made of a table such as TOML gives. Raises UnknownName for a key that nothing has."""
     if isinstance(value, kind):
         return value
     if not isinstance(value, Mapping):
         raise InputError(f"{where}: {value!r}; wanted a {kind.__name__} or its keys and values")
+    value = translate(value)
     known = [one.name for one in fields(kind)]  # type: ignore[arg-type]
     for key in value:
         if key not in known:

@@ -10,9 +10,11 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from k8slab.application.admission import Admission
 from k8slab.application.calendar import Rank
 from k8slab.application.node_provider import ManagedGroup, Refusal
 from k8slab.application.running_pods import of_nodes
+from k8slab.application.workload_controller import WorkloadSpec
 from k8slab.domain.columns import NEVER, Codes, Codes32, Ints, Names, Taints
 from k8slab.domain.devices import device_capacity
 from k8slab.domain.node_template import NodeTemplate
@@ -303,19 +305,30 @@ def _managed(group: NodeGroup, world: World) -> ManagedGroup:
 
 
 def _overhead(group: NodeGroup, world: World) -> Ints:
-    """int64[R]: what daemon sets take of each node."""
+    """int64[R]: what daemon sets take of each node, including the defaults of their LimitRanges."""
     workloads, schema, taints = world.workloads, world.state.schema, group.node_taints()
     has = group.instance_type.vector(schema)
     total: Ints = np.zeros(len(schema), dtype=np.int64)
+    admitted = np.zeros_like(total)
     for owner, name in enumerate(workloads.names):
         spec = workloads.spec(owner)
         if spec.kind != "DaemonSet" or not spec.covers(taints):
             continue
         total = total + spec.request
+        admitted += _admitted_request(spec, workloads.gate)
         for row in np.flatnonzero((total > has) & (spec.request > 0))[:1].tolist():
             resource = schema.names[row]
             raise InputError(
                 f"{group}: {group.instance_type} is too small for daemon set {name!r}: with it they request "
                 f"{format_amount(resource, int(total[row]))} {resource}, of {format_amount(resource, int(has[row]))}"
             )
-    return total
+    # A type that the defaults make too small offers no capacity, so the autoscaler chooses another.
+    return has if (admitted > has).any() else admitted
+
+
+def _admitted_request(spec: WorkloadSpec, admission: Admission | None) -> Ints:
+    """Return the request of a workload's pods after defaulting, or zeros if a LimitRange rejects them."""
+    if admission is None:
+        return spec.request
+    verdict = admission.ask(spec.namespace, spec.request, spec.priority, 0, spec.spec.limits)
+    return np.zeros_like(spec.request) if verdict.message else verdict.request

@@ -5,8 +5,8 @@ A fault in the making is a row, not an object: millions cost no Python object ea
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass, field
 from math import gamma
 from typing import Any, Final, NamedTuple
 
@@ -68,10 +68,12 @@ class FaultTargets:
     """What faults can befall: the nodes of a run by row.
 
     labels : key -> Codes[str]
+    launch_labels : key -> the values on nodes that an autoscaler can launch later
     """
 
     names: Names
     labels: Mapping[str, Codes[str]]
+    launch_labels: Mapping[str, Set[str]] = field(default_factory=dict)
 
     def rows(self, names: Iterable[str]) -> Ints:
         """int64[]: these nodes, all if none is named; UnknownName for one that isn't there."""
@@ -86,13 +88,14 @@ class FaultTargets:
 
     def groups(self, label: str, wanted: Iterable[str] = ()) -> list[Ints]:
         """The nodes of each value of a label (of those wanted, or of all); UnknownName for a label or value."""
-        if label not in self.labels:
-            raise UnknownName("node label", label, self.labels)
-        column = self.labels[label]
+        if label not in self.labels and label not in self.launch_labels:
+            raise UnknownName("node label", label, {*self.labels, *self.launch_labels})
+        column = self.labels.get(label, Codes.none(len(self.names)))
+        known = {*column.values, *self.launch_labels.get(label, ())}
         values = list(wanted) or list(column.values)
         for value in values:
-            if value not in column.values:
-                raise UnknownName(f"value of node label {label!r}", value, column.values)
+            if value not in known:
+                raise UnknownName(f"value of node label {label!r}", value, known)
         return [np.flatnonzero(column.equals(value)) for value in values]
 
 

@@ -21,6 +21,8 @@ from k8slab.units import Quantity, amount, duration_ns, format_amount
 # Tells which group a node is of; a node without it belongs to none, and no autoscaler touches it.
 GROUP_LABEL: Final = "node-group"
 TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
+# Every kubelet sets these labels, and the same values under the deprecated prefix "beta.".
+PLATFORM_LABELS: Final = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,9 +148,13 @@ class NodeGroup:
         return self.min_size if self.initial is None else self.initial
 
     def node_labels(self) -> dict[str, str]:
-        """What its nodes are labelled with."""
+        """Return the labels of its nodes. The platform is linux/amd64 unless the type or the group sets another."""
         own = {GROUP_LABEL: self.name, TYPE_LABEL: self.instance_type.name, **self.labels}
-        return {**self.instance_type.labels, **own, **({ZONE: self.zone} if self.zone else {})}
+        labels = {**self.instance_type.labels, **own, **({ZONE: self.zone} if self.zone else {})}
+        for key, default in PLATFORM_LABELS.items():
+            labels.setdefault(key, labels.get(f"beta.{key}", default))
+            labels.setdefault(f"beta.{key}", labels[key])
+        return labels
 
     def node_taints(self) -> Taints:
         """What its nodes are tainted with."""
@@ -158,7 +164,7 @@ class NodeGroup:
 def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
     """A cluster of what the groups start with, its nodes called GROUP-0, GROUP-1, ...
 
-    Raises InputError for two groups of one name, and where there would be no node at all.
+    The cluster is empty if no group starts with a node. Raises InputError for two groups of one name.
 
     >>> small = InstanceType(name="small", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
     >>> cluster_of([NodeGroup(name="web", instance_type=small, initial=3)])
@@ -167,18 +173,14 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
     groups = listed(groups, "groups", "NodeGroups")
     check_groups(groups)
     each = [group for group in groups for _ in range(group.first_size)]
-    if not each:
-        raise InputError(
-            'no group starts with a node; wanted a NodeGroup with initial=1 or more, or a NodePool with '
-            f'initial={{"{groups[0].instance_type.name}": 1}}'
-        )
     schema = ResourceSchema.of([name for group in groups for name in group.instance_type.resources])
     names = [f"{group.name}-{number}" for group in groups for number in range(group.first_size)]
     labels = [group.node_labels() for group in each]
     keys = dict.fromkeys(key for found in labels for key in found)
+    allocatable = np.stack([group.instance_type.vector(schema) for group in groups], axis=1)
     return Cluster.of(
         names,
-        np.stack([group.instance_type.vector(schema) for group in each], axis=1),
+        allocatable.repeat([group.first_size for group in groups], axis=1),
         schema,
         # As every node has it, and those that join later do.
         labels={**{key: Codes.of([found.get(key) for found in labels]) for key in keys}, HOSTNAME: Codes.of(names)},

@@ -12,7 +12,7 @@ import numpy as np
 from k8slab.application.karpenter.loop import STARTS, KarpenterConfig
 from k8slab.application.karpenter.loop import Karpenter as KarpenterLoop
 from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.karpenter.pools import BALANCED, POLICIES, UNDERUTILIZED, UNLIMITED, Pool
+from k8slab.application.karpenter.pools import BALANCED, CAPACITY_TYPE, POLICIES, UNDERUTILIZED, UNLIMITED, Pool
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.karpenter import budgets
@@ -163,9 +163,9 @@ class NodePool:
         for name in self.initial:
             if name not in known:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
-        labels = {**self.labels, POOL_LABEL: self.name}
         found = []
         for one in types:
+            labels = {CAPACITY_TYPE: one.labels.get(CAPACITY_TYPE, "on-demand"), **self.labels, POOL_LABEL: self.name}
             for number, zone in enumerate(self.zones or ("",)):
                 name = f"{self.name}.{one.name}{'.' + zone if zone else ''}"
                 # Those of the start are shared out over the zones, the first ones get one more.

@@ -59,6 +59,7 @@ class Kubelets:
         self._at_risk = Column(np.bool_, fill=True)
         self._is_foreseen = False
         self._seen = state.version
+        self._grow()  # for the pods that the cluster starts with
 
     # -- what others say ------------------------------------------------------------
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TypeAlias
 
@@ -88,7 +88,7 @@ def _with_its_group(fault: GroupFailures, beginning: Beginning, node: Newcomer) 
     value = node.labels.get(fault.label)
     if value is None or (fault.values and value not in fault.values):
         return NO_FAULTS
-    column = beginning.targets.labels[fault.label]
+    column = beginning.targets.labels.get(fault.label, Codes.none(0))
     known = np.flatnonzero(column.equals(value)) if value in column.values else np.zeros(0, dtype=np.int64)
     if len(known):
         found = beginning.drawn.take(beginning.drawn.node_row == known[0])
@@ -96,7 +96,7 @@ def _with_its_group(fault: GroupFailures, beginning: Beginning, node: Newcomer) 
         # A group that wasn't there at first: from its name, so that all who join it go down together.
         rng = beginning.streams.generator(f"faults/{fault.name}/{fault.label}={value}")
         group = FaultTargets(Names([node.name]), {fault.label: Codes.of([value])})
-        found = fault.draw(group, beginning.until_ns, rng)
+        found = replace(fault, values=()).draw(group, beginning.until_ns, rng)
     return _from(found, node)
 
 

@@ -152,7 +152,7 @@ class NodeLives:
 def targets_of(world: World) -> FaultTargets:
     """The nodes of a run as they are now."""
     columns = world.state.node_columns()
-    return FaultTargets(columns.names, columns.labels)
+    return FaultTargets(columns.names, columns.labels, world.launch_labels)
 
 
 def removed_ns(world: World) -> Ints:

@@ -41,6 +41,7 @@ class World:
     until_ns : when the run ends; it begins at 0
     parts    : what one builder leaves for another, by name
     on_join  : told by whoever adds nodes
+    launch_labels : key -> the values on nodes that an autoscaler can launch
     """
 
     cluster: Cluster
@@ -57,3 +58,4 @@ class World:
     usage: PodUsage
     parts: dict[str, Any] = field(default_factory=dict)
     on_join: list[JoinWatcher] = field(default_factory=list)
+    launch_labels: Mapping[str, set[str]] = field(default_factory=dict)
