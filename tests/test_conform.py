@@ -598,7 +598,7 @@ def test_outputs_never_overwrite_the_cases(scenarios: Path) -> None:
     for option in ("--actual", "--report"):
         result = run("kube-scheduler", scenarios.parent, option, scenarios)
         assert result.exit_code == 2
-        assert "holds the cases themselves" in " ".join(result.stderr.split())
+        assert "it is an input" in " ".join(result.stderr.split())
     assert scenarios.read_bytes() == before
 
 

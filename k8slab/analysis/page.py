@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import io
+import re
+import warnings
 from collections.abc import Callable
 from importlib.resources import files
 from typing import Any, Final
@@ -15,6 +17,8 @@ from matplotlib.figure import Figure
 
 Draw = Callable[[Axes], Any]
 _WIDTH: Final = 10.0  # inches: what a column of the page is to a picture's type
+_MISSING_GLYPH: Final = "Glyph .* missing from|Matplotlib currently does not support"
+_INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 def template(name: str) -> jinja2.Template:
@@ -37,21 +41,35 @@ def whole_picture(make: Callable[[], Figure], alt: str) -> dict[str, str]:
     """The same of a plot that makes its own figure, which is closed."""
     import matplotlib.pyplot as plt
 
-    with mpl.rc_context({"svg.hashsalt": "k8slab", "svg.fonttype": "path"}):
-        figure, file = make(), io.BytesIO()
-        figure.savefig(file, format="svg", metadata={"Date": None, "Creator": None})
-        plt.close(figure)
-    return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(file.getvalue()).decode()}"}
+    figure = make()
+    content = _svg_bytes(figure)
+    plt.close(figure)
+    return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(content).decode()}"}
 
 
 def svg(draw: Draw, height: float, title: str = "") -> bytes:
     """A plot as the bytes of an SVG file, the same each time. height : inches"""
-    with mpl.rc_context({"svg.hashsalt": "k8slab", "svg.fonttype": "path"}):
-        figure = Figure(figsize=(_WIDTH, height), layout="constrained")
-        axes = figure.subplots()
-        draw(axes)
-        if title:
-            axes.set_title(f"{title}: {axes.get_title(loc='left')}", loc="left", fontweight="bold", fontsize=12, pad=22)
-        file = io.BytesIO()
+    figure = Figure(figsize=(_WIDTH, height), layout="constrained")
+    axes = figure.subplots()
+    draw(axes)
+    if title:
+        axes.set_title(f"{title}: {axes.get_title(loc='left')}", loc="left", fontweight="bold", fontsize=12, pad=22)
+    return _svg_bytes(figure)
+
+
+def _svg_bytes(figure: Figure) -> bytes:
+    """Draw text as outlines. If matplotlib's font lacks a character of a name, leave the text to the browser."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("error", _MISSING_GLYPH)
+        try:
+            return _save_svg(figure, "path")
+        except UserWarning:
+            warnings.filterwarnings("ignore", _MISSING_GLYPH)
+            return _save_svg(figure, "none")
+
+
+def _save_svg(figure: Figure, font_type: str) -> bytes:
+    file = io.BytesIO()
+    with mpl.rc_context({"svg.hashsalt": "k8slab", "svg.fonttype": font_type}):
         figure.savefig(file, format="svg", metadata={"Date": None, "Creator": None})
-    return file.getvalue()
+    return _INVALID_IN_XML.sub(b"?", file.getvalue())

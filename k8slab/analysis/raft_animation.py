@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from k8slab.errors import InputError
+from k8slab.files.output import write_text
 
 if TYPE_CHECKING:
     from k8slab.simulation.raft_run import LabRun
@@ -39,9 +40,7 @@ class Animation:
 
     def save(self, path: str | Path) -> Path:
         """Write it as a page of its own."""
-        page = Path(path)
-        page.write_text(f"<!doctype html><meta charset='utf-8'><title>Raft</title>{self.svg}\n", encoding="utf-8")
-        return page
+        return write_text(path, f"<!doctype html><meta charset='utf-8'><title>Raft</title>{self.svg}\n")
 
     def __repr__(self) -> str:
         return f"<Animation of {len(self.svg):,} bytes; shown in a notebook, or by .save('run.html')>"

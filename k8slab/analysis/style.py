@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 
 import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
-from matplotlib.ticker import FuncFormatter, MaxNLocator
+from matplotlib.text import Text
+from matplotlib.ticker import FixedFormatter, FuncFormatter, MaxNLocator
 
 from k8slab.analysis.frames import stem_of
 from k8slab.domain.resources import unit_of
@@ -28,6 +30,8 @@ ACCENT, SECOND = COLORS[0], COLORS[1]
 # What a resource's exact unit is divided by for people, and what they call the result.
 _PEOPLE: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
 _NAMES: Final = {"cpu": "CPU", "gpu": "GPU"}
+# The labels that matplotlib gives to artists that have none.
+_AUTOMATIC_LABEL: Final = re.compile(r"(_child\d+|_container\d+|_nolegend_)?")
 
 
 def color(position: int) -> str:
@@ -106,17 +110,34 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     if grid != "none":
         ax.grid(axis=grid, color=RULE, linewidth=0.8)
     ax.set_axisbelow(True)
+    show_literally(*(child for child in ax.get_children() if isinstance(child, Text)))
+    for axis in (ax.xaxis, ax.yaxis):
+        show_literally(axis.label)
+        if isinstance(axis.get_major_formatter(), FixedFormatter | FuncFormatter):  # logarithmic axes need mathtext
+            show_literally(*(tick.label1 for tick in axis.majorTicks))
     return ax
+
+
+def show_literally(*texts: Text) -> None:
+    """Keep matplotlib from parsing a name such as `$x_$` as a formula."""
+    for text in texts:
+        text.set_parse_math(False)
 
 
 def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> None:
     """A legend beside the data, never on it."""
     if handles is None:
-        handles = ax.get_legend_handles_labels()[0]
-    box = ax.legend(handles=handles, title=title, loc="upper left", bbox_to_anchor=(1.01, 1.0), borderaxespad=0.0,
+        artists: list[Any] = [child for child in ax.get_children() if not isinstance(child, Axis)]
+        handles = [one for one in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(one.get_label() or "")]
+    # The labels are set afterwards, because matplotlib omits those that start with an underscore.
+    box = ax.legend(handles, [" "] * len(handles), title=title,
+                    loc="upper left", bbox_to_anchor=(1.01, 1.0), borderaxespad=0.0,
                     frameon=False, fontsize=9, title_fontsize=9, handlelength=2.6, alignment="left")
+    for text, handle in zip(box.get_texts(), handles, strict=True):
+        text.set_text(handle.get_label())
     for text in (*box.get_texts(), box.get_title()):
         text.set_color(INK)
+        show_literally(text)
 
 
 def names_on_y(ax: Axes) -> None:

@@ -11,7 +11,7 @@ import typer
 
 from k8slab.cli.compare import compare_command
 from k8slab.cli.conform import conform_command
-from k8slab.cli.console import errors_in_one_line
+from k8slab.cli.failures import errors_in_one_line
 from k8slab.cli.policies import policies_command
 from k8slab.cli.raft import raft_app, soak_command
 from k8slab.cli.reproduce import reproduce_command
@@ -30,7 +30,7 @@ app = typer.Typer(
 def main() -> None:
     """Run the command. Exit status: 0 done, 1 where cases differ, 2 for what went wrong, said in one line on stderr."""
     try:
-        app()
+        errors_in_one_line(app.__call__)()  # also covers --help and --version
     except SystemExit as leaving:
         if any(thread.name.startswith("k8slab-compare") for thread in threading.enumerate()):
             # A compiler in another thread can't be stopped, and Python would wait for it. All that matters is on disk.

@@ -5,27 +5,31 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TextIO
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from k8slab.cli.console import say
+from k8slab.cli.console import drawing_report, say
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
 from k8slab.cli.policies import complete_policy
+from k8slab.cli.results import (
+    COMPARISON_FILES,
+    REPORT,
+    RunLog,
+    result_folder,
+    saved_on_interrupt,
+)
 from k8slab.cli.schedule import Order, fits_nowhere
-from k8slab.errors import K8slabError, OutputError
+from k8slab.errors import K8slabError
+from k8slab.files.output import OutputFolder
 
 if TYPE_CHECKING:
     from k8slab.experiments.comparison import Comparison
-
-
-_WRITTEN = ("report.html", "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json")
 
 
 def compare_command(
@@ -88,6 +92,7 @@ def compare_command(
 
       report.html       the report: one file, open it in a browser
       runs.csv          a row a policy and seed, written as runs finish
+                        (to runs.partial.csv beside an earlier result)
       curves.csv        what was allocated when so much had arrived
       summary.csv       means with 95 % bootstrap intervals
       differences.csv   paired differences from the baseline, verdicts
@@ -101,7 +106,8 @@ def compare_command(
     from k8slab.experiments.compare import compare
 
     nodes, pods, recipe = load_inputs(cluster, workload)
-    with RunsFile(out) as runs:
+    with result_folder(out, COMPARISON_FILES) as output:
+        runs = RunLog(output)
         try:
             result = compare(
                 nodes, pods, policy or None, range(seeds),
@@ -109,10 +115,11 @@ def compare_command(
             )
         except K8slabError as error:
             if error.partial is not None:
-                error.partial.save(out)
+                error.partial.write_tables(output)
+                output.commit()
                 say(f"{runs.count} finished runs are saved in {out}{os.sep}")
             raise
-    files = _write(result, out, recipe)
+        files = _write(result, output, recipe)
     if as_json:
         print(json.dumps(_as_json(result, files), indent=2))
     else:
@@ -121,61 +128,13 @@ def compare_command(
         fits_nowhere(result.placement(result.ranked()[0], result.seeds[0]))
 
 
-class RunsFile:
-    """runs.csv while the runs are made: a row is on disk as soon as its run has finished.
+def _write(result: Comparison, output: OutputFolder, recipe: str) -> dict[str, Path]:
+    paths = result.write_tables(output)
+    saved = f"all {len(result.frame)} runs are saved in {output.folder}{os.sep}; only {REPORT} is missing"
+    with saved_on_interrupt(output, saved), drawing_report():
+        from k8slab.analysis.report import render
 
-    Whether the folder can be written is found at once; what an earlier comparison left there
-    is replaced when the first run has finished, so that a typo costs nobody a report.
-    """
-
-    def __init__(self, folder: Path) -> None:
-        self.count = 0
-        self._folder = folder
-        self._file: TextIO | None = None
-        with self._saying_where():
-            folder.mkdir(parents=True, exist_ok=True)
-            probe = folder / "runs.csv.part"
-            probe.touch()
-            probe.unlink()
-
-    def append(self, row: Mapping[str, Any]) -> None:
-        """One more run."""
-        import csv
-
-        with self._saying_where():
-            if self._file is None:
-                for name in _WRITTEN:
-                    (self._folder / name).unlink(missing_ok=True)
-                self._file = (self._folder / "runs.csv").open("w", encoding="utf-8", newline="")
-                csv.writer(self._file, lineterminator="\n").writerow(row)
-            csv.writer(self._file, lineterminator="\n").writerow(row.values())
-            self._file.flush()
-        self.count += 1
-
-    @contextmanager
-    def _saying_where(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            reason = error.strerror or error
-            raise OutputError(f"cannot write into the folder {str(self._folder)!r}: {reason}") from error
-
-    def __enter__(self) -> RunsFile:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._file is not None:
-            self._file.close()
-
-
-def _write(result: Comparison, out: Path, recipe: str) -> dict[str, Path]:
-    paths = result.save(out)
-    try:
-        with Console(stderr=True).status("drawing the report ..."):
-            paths.append(result.to_html(out / "report.html", recipe=recipe))
-    except KeyboardInterrupt:
-        say(f"all {len(result.frame)} runs are saved in {out}{os.sep}; only report.html is missing")
-        raise
+        paths.append(output.write_text(REPORT, render(result, recipe)))
     return {path.name: path for path in paths}
 
 

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TextIO
+from typing import TYPE_CHECKING, Annotated
 
 import typer
-from rich.console import Console
 
-from k8slab.cli.console import say
-from k8slab.errors import InputError, OutputError
+from k8slab.cli.console import drawing_report, plain, say
+from k8slab.errors import InputError
+from k8slab.files.inputs import record_input
+from k8slab.files.output import check_output_file, is_stream, write_text
 
 if TYPE_CHECKING:
     from k8slab.experiments.conformance import Case, Conformance, Outcome
@@ -85,76 +86,56 @@ def conform_command(
     from k8slab.experiments import conformance
 
     chosen = conformance.suite(suite)
-    _refuse_to_overwrite(conformance.case_files(files), actual, report)
-    with ActualFile(actual, chosen.verdicts) as computed:
-        result = conformance.conform(chosen, files, on_case=computed.append)
+    _check_outputs(conformance.case_files(files), actual, report)
+    with _actual_lines(actual, chosen.verdicts) as on_case:
+        result = conformance.conform(chosen, files, on_case=on_case)
     if report is not None:
-        with Console(stderr=True).status("drawing the report ..."):
+        with drawing_report():
             result.to_html(report)
     _show_conformance(result, show)
     if not result.ok:
         raise typer.Exit(1)
 
 
-def _refuse_to_overwrite(cases: list[Path], *outputs: Path | None) -> None:
-    known = {path.resolve() for path in cases}
-    for output in filter(None, outputs):
-        if output.resolve() in known:
-            raise InputError(f"{str(output)!r} holds the cases themselves: write to another file")
+def _check_outputs(cases: list[Path], actual: Path | None, report: Path | None) -> None:
+    for path in cases:
+        record_input(path)
+    for path in filter(None, (actual, report)):
+        check_output_file(path)
+    if actual and report and actual.resolve() == report.resolve() and not is_stream(actual):
+        raise InputError(f"--actual and --report both name {str(actual)!r}. Give each its own file")
 
 
-class ActualFile:
-    """What was computed, a JSON line a case, on disk as soon as the case is done; or nowhere, without a path.
+@contextmanager
+def _actual_lines(path: Path | None, verdicts: bool) -> Iterator[Callable[[Case, Outcome], None]]:
+    """Collect one JSON line per case, and write the lines when the run ends or is interrupted."""
+    if path is None:
+        yield lambda case, outcome: None
+        return
+    lines: list[str] = []
 
-    Whether it can be written is found at once; an earlier one is replaced when the first case is done.
-    """
+    def append(case: Case, outcome: Outcome) -> None:
+        verdict = {"passed": outcome.passed} if verdicts else {}
+        error = {"error": outcome.error} if outcome.error else {}
+        lines.append(json.dumps({"id": case.id, **verdict, "actual": outcome.actual, **error}) + "\n")
 
-    def __init__(self, path: Path | None, verdicts: bool) -> None:
-        self._path = path
-        self._verdicts = verdicts
-        self._file: TextIO | None = None
-        if path is not None:
-            with self._saying_where():
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.open("a").close()
-
-    def append(self, case: Case, outcome: Outcome) -> None:
-        """One more case; one that raised says what."""
-        if self._path is None:
-            return
-        verdict = {"passed": outcome.passed} if self._verdicts else {}
-        line: dict[str, Any] = {"id": case.id, **verdict, "actual": outcome.actual}
-        if outcome.error:
-            line["error"] = outcome.error
-        with self._saying_where():
-            if self._file is None:
-                self._file = self._path.open("w", encoding="utf-8", newline="\n")
-            self._file.write(json.dumps(line) + "\n")
-            self._file.flush()
-
-    @contextmanager
-    def _saying_where(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise OutputError(f"cannot write {str(self._path)!r}: {error.strerror or error}") from error
-
-    def __enter__(self) -> ActualFile:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._file is not None:
-            self._file.close()
+    try:
+        yield append
+    except KeyboardInterrupt:
+        if lines:
+            write_text(path, "".join(lines))
+        raise
+    write_text(path, "".join(lines))
 
 
 def _show_conformance(result: Conformance, show: int) -> None:
     differences = result.differences()
     for case, difference in differences[:show]:
-        print(f"{case}: {difference}")
+        print(plain(f"{case}: {difference}"))
     if len(differences) > show > 0:
         print(f"... and {len(differences) - show:,} more differences")
-    print("\n".join(result.lines()))
-    sys.stdout.flush()  # an exit status of 1 leaves by a way on which nobody finds what can't be written
+    print(plain("\n".join(result.lines())))
+    sys.stdout.flush()  # keeps the order of stdout and stderr
     if not result.results:
         say("no case found, and that is no pass")
     elif differences and not show:

@@ -1,57 +1,51 @@
-"""Messages on stderr, and the conversion of errors into one line and an exit status."""
+"""Terminal output in which names stay plain text."""
 
 from __future__ import annotations
 
-import functools
-import os
+import re
 import sys
-import warnings
-from collections.abc import Callable
-from typing import NoReturn, ParamSpec
+from pathlib import Path
+from typing import Final
 
-import typer
 from rich.console import Console
-from rich.markup import escape
+from rich.status import Status
+from rich.text import Text
 
-from k8slab.errors import K8slabError
-
-P = ParamSpec("P")
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
-def fail(message: str) -> NoReturn:
-    Console(stderr=True).print(f"[bold red]error:[/bold red] {escape(message)}", highlight=False, soft_wrap=True)
-    raise typer.Exit(2)
+def plain(text: object) -> Text:
+    """Return text that rich prints literally: no markup, no emoji codes and no terminal control characters."""
+    return Text(_CONTROL.sub(lambda match: f"\\x{ord(match[0]):02x}", str(text)))
+
+
+def say(message: str, label: str = "", style: str = "bold") -> None:
+    """Print a message on stderr, after an optional label such as "error: "."""
+    Console(stderr=True).print(Text.assemble((label, style), plain(message)), soft_wrap=True)
 
 
 def warn(message: Warning | str, *_: object, **__: object) -> None:
-    Console(stderr=True).print(f"[bold]warning:[/bold] {escape(str(message))}", highlight=False, soft_wrap=True)
+    """Print a warning without its source location. Has the signature of `warnings.showwarning`."""
+    say(str(message), "warning: ")
 
 
-def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
-    @functools.wraps(command)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
-        try:
-            with warnings.catch_warnings():
-                warnings.showwarning = warn
-                command(*args, **kwargs)
-            sys.stdout.flush()  # what can't be written is found here, and not by Python as it leaves
-        except BrokenPipeError:
-            # Who reads our stdout has seen enough (`| head`). Python would complain once more when it flushes.
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-            raise typer.Exit(0) from None
-        except K8slabError as error:
-            fail(str(error))
-        except OSError as error:
-            if error.filename is not None:
-                fail(f"cannot use {str(error.filename)!r}: {error.strerror}")
-            # stdout, as on a full disk behind `>`. Python would complain once more when it flushes.
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-            fail(f"cannot write to stdout: {error.strerror or error}")
-        except KeyboardInterrupt:
-            fail("interrupted")
-
-    return run
+def drawing_report() -> Status:
+    """Show a spinner on stderr for the duration of a `with` block."""
+    return Console(stderr=True).status("drawing the report ...", spinner="line")  # ASCII suits every encoding
 
 
-def say(message: str) -> None:
-    Console(stderr=True).print(escape(message), highlight=False, soft_wrap=True)
+def show_answer(answer: str, report: Path) -> None:
+    """Print the conclusion of a run and the path of its report."""
+    console = Console()
+    console.print(plain(f"\n{answer}"))
+    console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold")), soft_wrap=True)
+
+
+def print_file(text: str) -> None:
+    """Print the content of a file. Redirected output is UTF-8, like every other file that k8slab writes."""
+    if sys.stdout.isatty():
+        text = plain(text).plain
+    elif hasattr(sys.stdout, "reconfigure"):
+        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
+    sys.stdout.write(text)
+    sys.stdout.flush()

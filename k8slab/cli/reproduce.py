@@ -8,8 +8,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 from rich.console import Console
-from rich.markup import escape
 from rich.table import Table
+
+from k8slab.cli.console import drawing_report, plain, say, show_answer
+from k8slab.cli.results import (
+    REPORT,
+    REPRODUCTION_FILES,
+    result_folder,
+)
+from k8slab.extras import install_hint
 
 if TYPE_CHECKING:
     from k8slab.experiments.reproduction import Reproduction
@@ -92,20 +99,21 @@ def reproduce_command(
       0   done
       2   an error, or Ctrl-C
     """
+    from k8slab.analysis.reproduction import render
     from k8slab.experiments.reproduce import reproduce_fgd
 
-    console = Console(stderr=True)
     if data is None:
-        _say("no --data: the embedded shapes, a workload like the published one but not the trace itself")
-    result = reproduce_fgd(
-        data, out, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
-    )
-    with console.status("drawing the report ..."):
-        written = result.save(out)
-        result.save_figures(out / "figures")
-        report = result.to_html(out / "report.html")
+        say("no --data: the embedded shapes, a workload like the published one but not the trace itself")
+    with result_folder(out, REPRODUCTION_FILES) as output:
+        result = reproduce_fgd(
+            data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
+        )
+        with drawing_report():
+            written = result.write_tables(output)
+            result.write_figures(output, "figures/")
+            report = output.write_text(REPORT, render(result))
     if not any(path.suffix == ".parquet" for path in written):
-        _say("no results.parquet, only results.csv: it needs pyarrow, as pip install 'k8slab[parquet]' brings")
+        say(f"no results.parquet, only results.csv: it needs pyarrow. Run: {install_hint('parquet')}")
     _show(result, report)
 
 
@@ -117,12 +125,6 @@ def _show(result: Reproduction, report: Path) -> None:
         table.add_column(policy.partition("-")[2], justify="right", no_wrap=True)
     means = result.results.groupby(["trace", "policy"], sort=False)["alloc_100"].mean()
     for trace in result.results["trace"].unique():
-        table.add_row(trace, *(f"{100 - means[trace, policy]:.2f}" for policy in policies))
-    console = Console()
-    console.print(table)
-    console.print(f"\n{escape(result.answer())}", highlight=False)
-    console.print(f"\nReport: [bold]{escape(str(report))}[/bold]", highlight=False, soft_wrap=True)
-
-
-def _say(message: str) -> None:
-    Console(stderr=True).print(escape(message), highlight=False, soft_wrap=True)
+        table.add_row(plain(trace), *(f"{100 - means[trace, policy]:.2f}" for policy in policies))
+    Console().print(table)
+    show_answer(result.answer(), report)

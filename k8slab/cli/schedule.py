@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import sys
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
-from k8slab.cli.console import say
+from k8slab.cli.console import print_file, say
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
 from k8slab.cli.policies import complete_policy
 from k8slab.errors import InputError
+from k8slab.files.csv_writer import csv_text
+from k8slab.files.output import check_output_file, write_text
 
 if TYPE_CHECKING:
     from k8slab.experiments.placement import Placement
@@ -49,15 +50,17 @@ def schedule_command(
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.comparison import arrival_order, write_text
+    from k8slab.experiments.comparison import arrival_order
     from k8slab.experiments.placement import schedule
 
     nodes, pods, _ = load_inputs(cluster, workload)
+    if out is not None:
+        check_output_file(out)
     arrivals = arrival_order(len(pods), seed) if order is Order.shuffled else None
     placement = schedule(nodes, pods, policy, seed=seed, order=arrivals)
-    text = placement.to_frame().to_csv(index=False, lineterminator="\n")
+    text = csv_text(placement.to_frame())
     if out is None:
-        sys.stdout.write(text)
+        print_file(text)
     else:
         write_text(out, text)
     say(f"{placement.policy.name} placed {placement.placed:,} of {len(pods):,} pods on {len(nodes):,} nodes")

@@ -4,16 +4,23 @@ from __future__ import annotations
 
 import json
 import math
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.console import Console
-from rich.markup import escape
 from rich.table import Table
 
-from k8slab.errors import InputError, Interrupted, OutputError
+from k8slab.cli.console import drawing_report, plain, print_file, say, show_answer
+from k8slab.cli.results import (
+    REPORT,
+    result_folder,
+    saved_on_interrupt,
+    simulation_files,
+)
+from k8slab.errors import InputError, Interrupted
+from k8slab.files.csv_writer import csv_text
+from k8slab.files.text import read_text
 
 if TYPE_CHECKING:
     from k8slab.experiments.counterfactual import Counterfactual
@@ -44,7 +51,7 @@ def simulate_command(
         ),
     ] = 1,
     out: Annotated[
-        Path, typer.Option("--out", "-o", metavar="DIR", help="Where everything goes. Files there are replaced.")
+        Path, typer.Option("--out", "-o", metavar="DIR", help="The output folder. An earlier result is replaced.")
     ] = Path("simulation"),
     parquet: Annotated[bool, typer.Option("--parquet", help="Write frames as parquet instead of CSV.")] = False,
     as_json: Annotated[
@@ -101,9 +108,10 @@ def simulate_command(
       2   an error, or Ctrl-C; the frames up to that instant are saved
     """
     from k8slab.experiments.scenario import example_scenario, load_scenario, parse_scenario
+    from k8slab.experiments.simulation_run import check_table_format
 
     if example:
-        print(example_scenario(), end="")
+        print_file(example_scenario())
         return
     if scenario is None:
         raise InputError(
@@ -114,27 +122,32 @@ def simulate_command(
         raise InputError(f"--seeds {seeds} without --against; wanted a second policy to compare over so many seeds")
     changes: dict[str, Any] = {"until": _span(until), "policy": policy, "seed": seed}
     if str(scenario) == "-":
-        told = parse_scenario(sys.stdin.read(), "stdin", **changes)
+        told = parse_scenario(read_text("-", what="the scenario"), "stdin", **changes)
     else:
         told = load_scenario(scenario, **changes)
     if against is not None:
         told.simulation.replaced(policy=against)  # a wrong name is told now, not after the first run
     suffix = ".parquet" if parquet else ".csv"
-    try:
-        run = told.simulation.run(told.until)
-    except Interrupted as error:
-        if error.partial is not None:
-            _clear(out)
-            error.partial.save(out, suffix=suffix)
-            _say(f"the frames up to that instant are saved in {out}")
-        raise
-    _clear(out)
-    files = run.save(out, suffix=suffix)
-    other = run.counterfactual(policy=against, seeds=seeds) if against is not None else None
-    if other is not None:
-        files["differences"] = other.save(out / "differences.csv")
-    with Console(stderr=True).status("drawing the report ..."):
-        files["report"] = run.to_html(out / "report.html", against=other)
+    check_table_format(suffix)
+    names = simulation_files(suffix, store=told.simulation.store is not None, differences=against is not None)
+    with result_folder(out, names) as output:
+        try:
+            run = told.simulation.run(told.until)
+        except Interrupted as error:
+            if error.partial is not None:
+                error.partial.write_tables(output, suffix=suffix)
+                output.commit()
+                say(f"the frames up to that instant are saved in {out}")
+            raise
+        files = run.write_tables(output, suffix=suffix)
+        with saved_on_interrupt(output, f"the frames of the finished run are saved in {out}, without {REPORT}"):
+            from k8slab.analysis.simulation_report import render
+
+            other = run.counterfactual(policy=against, seeds=seeds) if against is not None else None
+            if other is not None:
+                files["differences"] = output.write_text("differences.csv", csv_text(other.frame))
+            with drawing_report():
+                files["report"] = output.write_text(REPORT, render(run, other))
     if as_json:
         print(json.dumps(_as_json(run, other, files), indent=2))
     else:
@@ -147,21 +160,6 @@ def _span(text: str | None) -> str | float | None:
         return None if text is None else float(text)
     except ValueError:
         return text
-
-
-def _clear(folder: Path) -> None:
-    """Take away what an earlier run left here that this one may not write again; others' files stay."""
-    from k8slab.experiments.simulation_run import FRAME_NAMES, STORE_FRAMES
-
-    names = ["report.html", "differences.csv", "manifest.json"]
-    # Every run writes a summary, in the same way as its frames.
-    earlier = [suffix for suffix in (".csv", ".parquet") if (folder / f"summary{suffix}").exists()]
-    names += [f"{name}{suffix}" for suffix in earlier for name in (*FRAME_NAMES, *STORE_FRAMES, "summary")]
-    for name in names if earlier else ():
-        try:
-            (folder / name).unlink(missing_ok=True)
-        except OSError as error:
-            raise OutputError(f"cannot write {str(folder / name)!r}: {error.strerror or error}") from error
 
 
 def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> dict[str, Any]:
@@ -187,22 +185,17 @@ def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
 
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
     table.add_column("", no_wrap=True)
-    table.add_column(run.simulation.policy.name, justify="right")
+    table.add_column(plain(run.simulation.policy.name), justify="right")
     if other is None:
         rows = [(name, unit, value) for name, (value, unit) in run.metrics.items()]
     else:
-        table.add_column(other.other.simulation.policy.name, justify="right")
+        table.add_column(plain(other.other.simulation.policy.name), justify="right")
         rows = [*other.frame[["metric", "unit", "base", "other"]].itertuples(index=False, name=None)]
     for name, unit, *values in rows:
         if not name.endswith("_told"):
-            table.add_row(named(name), *(shown(value, unit) for value in values))
+            table.add_row(plain(named(name)), *(shown(value, unit) for value in values))
     console = Console()
     console.print(table)
     if other is not None and len(other.pairs) > 1:
         console.print(f"\nMeans of {len(other.pairs)} seeds; the report has intervals. Of the first seed alone:")
-    console.print(f"\n{escape(run.answer())}", highlight=False)
-    console.print(f"\nReport: [bold]{escape(str(report))}[/bold]", highlight=False, soft_wrap=True)
-
-
-def _say(message: str) -> None:
-    Console(stderr=True).print(escape(message), highlight=False, soft_wrap=True)
+    show_answer(run.answer(), report)

@@ -17,10 +17,12 @@ import pandas as pd
 
 from k8slab.analysis.frames import percent_column
 from k8slab.domain.columns import Ints
-from k8slab.errors import OutputError, UnknownName
+from k8slab.errors import UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
 from k8slab.experiments.placement import Placement, schedule
+from k8slab.files.csv_writer import csv_text
+from k8slab.files.output import OutputFolder, write_text
 
 if TYPE_CHECKING:
     from k8slab.analysis.plots import ComparisonPlots
@@ -173,14 +175,19 @@ class Comparison:
 
         OutputError if the folder can't be made or written.
         """
+        with OutputFolder(folder) as output:
+            return self.write_tables(output)
+
+    def write_tables(self, output: OutputFolder) -> list[Path]:
+        """Add the files of `save` to `output`, an open OutputFolder, and return their paths."""
         texts = {
-            "runs.csv": _csv(self.frame),
-            "curves.csv": _csv(self.curves),
-            "summary.csv": _csv(self._summary),
-            "differences.csv": _csv(self.differences()),
+            "runs.csv": csv_text(self.frame),
+            "curves.csv": csv_text(self.curves),
+            "summary.csv": csv_text(self._summary),
+            "differences.csv": csv_text(self.differences()),
             "manifest.json": json.dumps(self.manifest(), indent=2) + "\n",
         }
-        return [write_text(Path(folder) / name, text) for name, text in texts.items()]
+        return [output.write_text(name, text) for name, text in texts.items()]
 
     def to_html(self, path: str | Path, *, recipe: str | None = None) -> Path:
         """Write the report: one HTML file that needs no other, to read, print and send.
@@ -272,24 +279,6 @@ def staying_as_long(departures: Ints | None, order: Ints | None) -> Ints | None:
     arrival[order] = np.arange(len(order))
     leave = arrival + departures - np.arange(len(order))
     return np.where((departures >= 0) & (leave < len(order)), leave, -1)
-
-
-def write_text(path: Path, text: str) -> Path:
-    """Write a file whole or not at all. OutputError says which path and why."""
-    if path.is_dir():
-        raise OutputError(f"cannot write {str(path)!r}: it is a folder; wanted a file's name")
-    part = path.with_name(path.name + ".part")
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        part.write_text(text, encoding="utf-8", newline="\n")
-        part.replace(path)
-    except OSError as error:
-        raise OutputError(f"cannot write {str(path)!r}: {error.strerror or error}") from error
-    return path
-
-
-def _csv(frame: pd.DataFrame) -> str:
-    return str(frame.to_csv(index=False, lineterminator="\n"))
 
 
 def _rounded(interval: statistics.Interval) -> tuple[float, float, float]:

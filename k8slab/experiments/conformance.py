@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
+from k8slab.files.output import write_text
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -214,7 +215,6 @@ class Conformance:
     def to_html(self, path: str | Path) -> Path:
         """Write the report, one HTML file. Raises OutputError."""
         from k8slab.analysis.conformance_report import render
-        from k8slab.experiments.comparison import write_text
 
         return write_text(Path(path), render(self))
 

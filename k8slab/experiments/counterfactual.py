@@ -12,6 +12,8 @@ import numpy as np
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.side_by_side import side_by_side
+from k8slab.files.csv_writer import csv_text
+from k8slab.files.output import write_text
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -105,9 +107,7 @@ class Counterfactual:
 
     def save(self, path: str | Path) -> Path:
         """Writes `frame` as CSV. OutputError if it can't be written."""
-        from k8slab.experiments.comparison import write_text
-
-        return write_text(Path(path), self.frame.to_csv(index=False, lineterminator="\n"))
+        return write_text(Path(path), csv_text(self.frame))
 
     def pods(self) -> pd.DataFrame:
         """One row a pod that came in both of the first pair, by name: its wait, restarts and node in each, and the

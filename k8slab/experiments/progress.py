@@ -94,7 +94,8 @@ class _RichBar:
 
         # The time passed moves while the first step compiles and nothing else does.
         self._bar = progress.Progress(
-            progress.TextColumn("{task.description}"), progress.BarColumn(_WIDTH), progress.MofNCompleteColumn(),
+            progress.TextColumn("{task.description}", markup=False),
+            progress.BarColumn(_WIDTH), progress.MofNCompleteColumn(),
             progress.TimeElapsedColumn(), progress.TextColumn("passed,"),
             progress.TimeRemainingColumn(compact=True), progress.TextColumn("left"),
             console=Console(stderr=True), transient=True,
@@ -106,7 +107,7 @@ class _RichBar:
         self._bar.update(self._task, completed=done)
 
     def say(self, message: str) -> None:
-        self._bar.console.print(message, highlight=False)
+        self._bar.console.print(message, highlight=False, markup=False, emoji=False)
 
     def close(self) -> None:
         self._bar.stop()

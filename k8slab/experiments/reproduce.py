@@ -7,17 +7,19 @@ import os
 import threading
 from collections.abc import Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TextIO
+from typing import Any, Final, NamedTuple
 
 from k8slab import __version__
-from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
+from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.compare import THREADS
 from k8slab.experiments.fgd_run import POLICIES, curves, run_fgd, summary
 from k8slab.experiments.fgd_trace import TRACES, Trace, read_trace
 from k8slab.experiments.go_random import check_go_seed
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.reproduction import CURVES, Reproduction
+from k8slab.files.output import AppendLog, OutputFolder
 
 SEEDS: Final = tuple(range(42, 52))
 JOURNAL: Final = "runs.jsonl"
@@ -34,7 +36,7 @@ class Key(NamedTuple):
 
 def reproduce_fgd(
     folder: Path | None,
-    out: Path,
+    out: Path | OutputFolder,
     *,
     traces: Iterable[str] | None = None,
     policies: Iterable[str] | None = None,
@@ -47,7 +49,7 @@ def reproduce_fgd(
 
     folder    : of the published CSVs; None takes the embedded shapes, which are alike but not the trace
     out       : where each run is written as it finishes, into runs.jsonl; runs that stand there already, of
-                the same inputs and version, aren't made again
+                the same inputs and version, aren't made again. A path is locked for the duration of the call
     policies  : as the published tables call them ("06-FGD") or as k8slab does ("fgd")
     published : the folder of allocation.csv.gz, frag_amount.csv.gz and frag_ratio.csv.gz to compare with; by default
                 the folder of the traces, if they are there
@@ -62,7 +64,9 @@ def reproduce_fgd(
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
     result = Reproduction.reading(published, {name: trace.source for name, trace in read.items()})
-    with Journal(out, read) as journal, progress_bar("reproducing", len(keys), show=progress) as bar:
+    locked = nullcontext(out) if isinstance(out, OutputFolder) else OutputFolder(out)
+    with locked as output, progress_bar("reproducing", len(keys), show=progress) as bar:
+        journal = Journal(output.folder, read)
         missing = [key for key in keys if key not in journal.finished]
         bar.reach(len(keys) - len(missing))
         try:
@@ -123,38 +127,19 @@ class Journal:
         self._path = folder / JOURNAL
         self._inputs = {name: f"{__version__} {trace.digest}" for name, trace in read.items()}
         self._lock = threading.Lock()
-        self._file: TextIO | None = None
         self.finished: dict[Key, Finished] = {}
+        self._log = AppendLog(self._path, "".join(self._kept()))
 
     def append(self, key: Key, finished: Finished) -> None:
         """One more run."""
         line = json.dumps({"inputs": self._inputs[key.trace], **finished})
         with self._lock:
-            assert self._file is not None, "the journal is open while runs are made"
-            self._file.write(f"{line}\n")
-            self._file.flush()
+            self._log.append(f"{line}\n")
             self.finished[key] = finished
-
-    def __enter__(self) -> Journal:
-        try:
-            self._path.parent.mkdir(parents=True, exist_ok=True)
-            kept = self._kept()
-            part = self._path.with_name(f"{JOURNAL}.part")
-            part.write_text("".join(kept), encoding="utf-8")
-            part.replace(self._path)
-            self._file = self._path.open("a", encoding="utf-8")
-        except OSError as error:
-            reason = error.strerror or error
-            raise OutputError(f"cannot write into the folder {str(self._path.parent)!r}: {reason}") from error
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._file is not None:
-            self._file.close()
 
     def _kept(self) -> list[str]:
         """The lines to keep: whole ones of these inputs, and those of traces that take no part now."""
-        lines = self._path.read_text(encoding="utf-8").splitlines(keepends=True) if self._path.exists() else []
+        lines = self._path.read_text("utf-8", "replace").splitlines(keepends=True) if self._path.is_file() else []
         kept = []
         for line in lines:
             try:

@@ -6,6 +6,7 @@ import functools
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -13,9 +14,10 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.errors import InputError, OutputError
-from k8slab.experiments.comparison import write_text
+from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
+from k8slab.files.csv_writer import csv_bytes, csv_text
+from k8slab.files.output import OutputFolder, write_text
 
 CURVES: Final = ("allocation", "frag_amount", "frag_ratio")
 RANDOM: Final = "01-Random"
@@ -120,7 +122,7 @@ class Reproduction:
             "traces": dict(self.sources),
             "policies": self.results["policy"].unique().tolist(),
             "seeds": self.results["seed"].unique().tolist(),
-            "result": {"runs": len(self.results), "sha256": hashlib.sha256(_csv(self.results).encode()).hexdigest()},
+            "result": {"runs": len(self.results), "sha256": hashlib.sha256(csv_bytes(self.results)).hexdigest()},
         }
 
     def save(self, folder: Path) -> list[Path]:
@@ -128,17 +130,18 @@ class Reproduction:
 
         OutputError if one can't be written.
         """
-        texts = {f"{name}.csv": _csv(getattr(self, name)) for name in ("results", "curves", "failures", "differences")}
-        texts["manifest.json"] = json.dumps(self.manifest(), indent=2) + "\n"
-        written = [write_text(folder / name, text) for name, text in texts.items()]
-        path = folder / "results.parquet"
-        try:
-            self.results.to_parquet(path, index=False)
-        except ImportError:
-            return written  # pyarrow is an extra
-        except OSError as error:
-            raise OutputError(f"cannot write {str(path)!r}: {error.strerror or error}") from error
-        return [*written, path]
+        with OutputFolder(folder) as output:
+            return self.write_tables(output)
+
+    def write_tables(self, output: OutputFolder) -> list[Path]:
+        """Add the files of `save` to `output`, an open OutputFolder, and return their paths."""
+        tables = ("results", "curves", "failures", "differences")
+        written = [output.write_text(f"{name}.csv", csv_text(getattr(self, name))) for name in tables]
+        written.append(output.write_text("manifest.json", json.dumps(self.manifest(), indent=2) + "\n"))
+        with suppress(ImportError), output.file("results.parquet") as temporary:  # pyarrow is optional
+            self.results.to_parquet(temporary, index=False)
+            written.append(output.folder / "results.parquet")
+        return written
 
     def to_html(self, path: Path) -> Path:
         """Write the report, one HTML file that needs no other."""
@@ -148,13 +151,17 @@ class Reproduction:
 
     def save_figures(self, folder: Path) -> list[Path]:
         """Write the paper's figures that these runs have, an SVG each."""
+        with OutputFolder(folder) as output:
+            return self.write_figures(output)
+
+    def write_figures(self, output: OutputFolder, prefix: str = "") -> list[Path]:
+        """Add the files of `save_figures` to the open folder `output`, with `prefix` before each name."""
         from k8slab.analysis.page import svg
         from k8slab.analysis.reproduction import figures
 
-
-        drawn = figures(self.results, self.curves, self.failures)
         return [
-            write_text(folder / f"{figure.name}.svg", svg(figure.draw, figure.height).decode()) for figure in drawn
+            output.write_text(f"{prefix}{figure.name}.svg", svg(figure.draw, figure.height).decode())
+            for figure in figures(self.results, self.curves, self.failures)
         ]
 
     def __repr__(self) -> str:
@@ -166,10 +173,6 @@ def _gap(at_100: pd.DataFrame, name: str) -> tuple[float, float]:
     gap = at_100[name].mean() - at_100[f"{name}_published"].mean()
     within = at_100.groupby("trace")[[name, f"{name}_published"]].var(ddof=1).mean().sum()
     return float(gap), float(np.sqrt(within / len(at_100)))
-
-
-def _csv(frame: pd.DataFrame) -> str:
-    return str(frame.to_csv(index=False, lineterminator="\n"))
 
 
 def read_published(folder: Path) -> pd.DataFrame:

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager
-from multiprocessing import resource_tracker
+from contextlib import contextmanager, suppress
+from multiprocessing import Pipe, resource_tracker
 from pickle import PicklingError
-from threading import Timer
+from threading import Thread, Timer
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from k8slab.errors import InputError, K8slabError
 
 if TYPE_CHECKING:
+    from multiprocessing.connection import Connection
+
     from loky import ProcessPoolExecutor
 
 Task = TypeVar("Task")
@@ -75,6 +78,7 @@ class _Helpers(Generic[Task, Result]):
         self._count = count
         self._taken: dict[Future[Result], tuple[int, Task]] = {}
         self._pool: ProcessPoolExecutor | None = None
+        self._pipe_ends: tuple[Connection, ...] = ()
 
     def take_over(self) -> None:
         """Nothing where one process is enough, or this machine allows no other."""
@@ -85,7 +89,8 @@ class _Helpers(Generic[Task, Result]):
         if self._count == 1 or not count:
             return
         try:
-            self._pool = ProcessPoolExecutor(count)
+            self._pipe_ends = Pipe(duplex=False)
+            self._pool = ProcessPoolExecutor(count, initializer=_exit_with_parent, initargs=self._pipe_ends[:1])
         except OSError:
             return
         with _interrupts_for_others():
@@ -113,6 +118,19 @@ class _Helpers(Generic[Task, Result]):
         """Whatever they are at."""
         if self._pool is not None:
             self._pool.shutdown(kill_workers=True)
+        for pipe_end in self._pipe_ends:
+            pipe_end.close()
+
+
+def _exit_with_parent(pipe: Connection) -> None:
+    """End this worker when the parent's end of the pipe closes, which also happens if the parent is killed."""
+
+    def watch() -> None:
+        with suppress(EOFError, OSError):
+            pipe.recv_bytes()
+        os._exit(1)
+
+    Thread(target=watch, name="k8slab-parent-watch", daemon=True).start()
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from html import escape
@@ -14,7 +15,10 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import PODS
 from k8slab.domain.run_tables import TABLES
-from k8slab.errors import InputError, OutputError, UnknownName
+from k8slab.errors import InputError, UnknownName
+from k8slab.extras import install_hint
+from k8slab.files.csv_writer import csv_bytes
+from k8slab.files.output import OutputFolder, write_text
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -293,7 +297,6 @@ class Run:
         against : what another policy made of the same time, shown beside
         """
         from k8slab.analysis.simulation_report import render
-        from k8slab.experiments.comparison import write_text
 
         return write_text(Path(path), render(self, against))
 
@@ -307,22 +310,21 @@ class Run:
         The same run gives the same bytes. Raises InputError for another suffix, OutputError
         where the folder can't be written.
         """
-        import json
+        with OutputFolder(folder) as output:
+            return self.write_tables(output, suffix=suffix)
 
-        writers = {".csv": _csv, ".csv.gz": _csv_gz, ".parquet": _parquet}
-        if suffix not in writers:
-            raise InputError(f"suffix={suffix!r}; wanted one of {', '.join(writers)}")
-        target = Path(folder)
+    def write_tables(self, output: OutputFolder, *, suffix: str = ".csv") -> dict[str, Path]:
+        """Add the files of `save`, in the format `suffix`, to the open folder `output`. Return their paths by name."""
+        check_table_format(suffix)
         files: dict[str, Path] = {}
-        try:
-            target.mkdir(parents=True, exist_ok=True)
-            for name, frame in (*self.frames.items(), ("summary", self.summary())):
-                files[name] = target / f"{name}{suffix}"
-                writers[suffix](frame, files[name])
-            files["manifest"] = target / "manifest.json"
-            files["manifest"].write_text(json.dumps(self.manifest(), indent=2) + "\n", encoding="utf-8")
-        except OSError as error:
-            raise OutputError(f"cannot write the run to {str(target)!r}: {error.strerror or error}") from error
+        for name, frame in (*self.frames.items(), ("summary", self.summary())):
+            files[name] = output.folder / f"{name}{suffix}"
+            with output.file(files[name].name) as temporary:
+                if suffix == ".parquet":
+                    frame.to_parquet(temporary, index=False)
+                else:
+                    temporary.write_bytes(csv_bytes(frame, compress=suffix == ".csv.gz"))
+        files["manifest"] = output.write_text("manifest.json", json.dumps(self.manifest(), indent=2) + "\n")
         return files
 
     def __reduce__(self) -> Never:
@@ -371,14 +373,14 @@ def named(metric: str) -> str:
     return metric.replace("_", " ")
 
 
-def _csv(frame: pd.DataFrame, path: Path) -> None:
-    frame.to_csv(path, index=False, lineterminator="\n")
+def check_table_format(suffix: str) -> None:
+    """Raise InputError unless tables can be written in the format `suffix`."""
+    if suffix not in (".csv", ".csv.gz", ".parquet"):
+        raise InputError(f"suffix={suffix!r}; wanted one of .csv, .csv.gz, .parquet")
+    if suffix == ".parquet":
+        import pandas as pd
 
-
-def _csv_gz(frame: pd.DataFrame, path: Path) -> None:
-    # gzip would write the time of day into the file.
-    frame.to_csv(path, index=False, lineterminator="\n", compression={"method": "gzip", "mtime": 0})
-
-
-def _parquet(frame: pd.DataFrame, path: Path) -> None:
-    frame.to_parquet(path, index=False)
+        try:
+            pd.DataFrame().to_parquet()
+        except ImportError as error:
+            raise InputError(f"Parquet output needs pyarrow. Use CSV, or run: {install_hint('parquet')}") from error

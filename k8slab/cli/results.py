@@ -1,0 +1,89 @@
+"""The folder that `--out` names: which files belong to a result, and replacing an earlier result."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from k8slab.cli.console import say
+from k8slab.files.csv_writer import csv_line
+from k8slab.files.output import AppendLog, OutputFolder
+
+REPORT: Final = "report.html"
+PARTIAL_RUNS: Final = "runs.partial.csv"
+COMPARISON_FILES: Final = (
+    REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
+)  # fmt: skip
+REPRODUCTION_FILES: Final = (
+    REPORT, "results.csv", "results.parquet", "curves.csv", "failures.csv", "differences.csv", "manifest.json",
+    *(f"figures/fig{number}.svg" for number in ("7a", "7b", "9a", "9c", "11", "12", "13", "14")),
+)  # fmt: skip
+
+
+def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str]:
+    """Return the names of the files that `k8slab simulate` writes."""
+    from k8slab.experiments.simulation_run import FRAME_NAMES, STORE_FRAMES
+
+    tables = [f"{name}{suffix}" for name in (*FRAME_NAMES, *(STORE_FRAMES if store else ()), "summary")]
+    return [*tables, *(["differences.csv"] if differences else []), "manifest.json", REPORT]
+
+
+@contextmanager
+def result_folder(folder: Path, names: Iterable[str]) -> Iterator[OutputFolder]:
+    """Check and lock the folder for a run. The commit also deletes the remaining files of an earlier result."""
+    with OutputFolder(folder, names) as output:
+        output.remove(*_earlier_files(folder))
+        yield output
+
+
+@contextmanager
+def saved_on_interrupt(output: OutputFolder, message: str) -> Iterator[None]:
+    """On Ctrl-C, publish the files that have been written and print the message."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        output.commit()
+        say(message)
+        raise
+
+
+class RunLog:
+    """The rows of a comparison, each on disk as soon as its run has finished.
+
+    They go to runs.csv, or to runs.partial.csv if that would alter an earlier result.
+    """
+
+    def __init__(self, output: OutputFolder) -> None:
+        self.count = 0
+        occupied = any(os.path.lexists(output.folder / name) for name in COMPARISON_FILES)
+        self._path = output.folder / (PARTIAL_RUNS if occupied else "runs.csv")
+        self._log: AppendLog | None = None
+        output.remove(PARTIAL_RUNS)
+
+    def append(self, row: Mapping[str, Any]) -> None:
+        """Record one run."""
+        if self._log is None:
+            self._log = AppendLog(self._path, csv_line(row))
+        self._log.append(csv_line(row.values()))
+        self.count += 1
+
+
+def _earlier_files(folder: Path) -> Iterable[str]:
+    """The files of the result that the folder's manifest describes. Without a manifest, all files are the user's."""
+    try:
+        manifest = json.loads((folder / "manifest.json").read_bytes())
+        if "k8slab" not in manifest["versions"]:
+            return ()
+    except (OSError, ValueError, LookupError, TypeError, RecursionError):
+        return ()
+    if manifest.get("kind") == "comparison":
+        return COMPARISON_FILES
+    if "study" in manifest:
+        return REPRODUCTION_FILES
+    suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
+    store = "store" in manifest
+    return [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
