@@ -326,7 +326,7 @@ def test_ctrl_c_while_the_report_is_drawn_says_what_is_saved(
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(k8slab.Comparison, "to_html", interrupted)
+    monkeypatch.setattr("k8slab.analysis.report.render", interrupted)
     result = run("compare", *inputs, "-p", "best-fit", "-p", "first-fit", "--seeds", "2", "--out", str(tmp_path))
     assert result.exit_code == 2
     assert "all 4 runs are saved in" in result.stderr
