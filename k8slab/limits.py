@@ -55,7 +55,12 @@ class Limit:
 NODES: Final = Limit(10_000_000, "nodes")
 PODS: Final = Limit(100_000_000, "pods")
 REPLICAS: Final = Limit(10_000_000, "replicas")
+WORKLOADS: Final = Limit(1_000_000, "workloads")
+BURSTS: Final = Limit(10_000_000, "bursts")
+FAULTS: Final = Limit(100_000_000, "faults")
 SEEDS: Final = Limit(1_000_000, "seeds")
+TRIALS: Final = Limit(100_000_000, "trials")
+RAFT_MEMBERS: Final = Limit(1_000, "members")
 WORKERS: Final = Limit(4_096, "workers")
 
 MAX_NESTING: Final = 200

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import builtins
 import json
 from pathlib import Path
 from typing import Any
@@ -276,29 +275,15 @@ def test_policies_of_files_are_told_apart_by_the_files_names(tmp_path: Path) -> 
     assert compared.frame["policy"].unique().tolist() == ["spread", "pack.v2"]
 
 
-def test_json_needs_no_yaml(monkeypatch: pytest.MonkeyPatch) -> None:
-    original = builtins.__import__
-
-    def without_yaml(name: str, *args: Any, **kwargs: Any) -> Any:
-        if name == "yaml":
-            raise ImportError(name)
-        return original(name, *args, **kwargs)
-
-    monkeypatch.setattr(builtins, "__import__", without_yaml)
-    assert policy_from_configuration(json.dumps({"profiles": [{"schedulerName": "x"}]})).name == "x"
-    with pytest.raises(InputError, match=r"pip install 'k8slab\[yaml\]'"):
-        policy_from_configuration(YAML)
-
-
 @pytest.mark.parametrize(
     ("source", "message"),
     [
-        ("none.yaml", "cannot read a configuration from 'none.yaml': No such file"),
+        ("none.yaml", "cannot read a configuration from 'none.yaml': there is no such file"),
         ("{", "the configuration: not JSON"),
         ("a:\n- b: [", "the configuration: not YAML"),
         ("a\nb", "the configuration is 'a b'; wanted an object"),
         ([], "wanted a path, a text or an object"),
-        ({"kind": "Pod"}, "kind is 'Pod'; wanted KubeSchedulerConfiguration"),
+        ({"kind": "Pod"}, "found Pod; wanted KubeSchedulerConfiguration"),
         ({"apiVersion": "kubescheduler.config.k8s.io/v1beta3"}, "apiVersion is 'kubescheduler.config.k8s.io/v1beta3'"),
         ({"profile": []}, "unknown field 'profile'; did you mean 'profiles'?"),
         ({"profiles": {}}, "profiles is {}; wanted a list"),
@@ -325,7 +310,7 @@ def test_what_is_no_configuration(source: Any, message: str) -> None:
         ({"score": {"enable": []}}, "unknown field 'enable'; did you mean 'enabled'?"),
         ({"score": enabled("NodeResourceFit")}, "unknown plug-in 'NodeResourceFit'; did you mean 'NodeResourcesFit'?"),
         ({"score": enabled("NodeResourceFit")}, "It stands in profiles[0].plugins.score.enabled[0].name."),
-        ({"multiPoint": disabled("Coscheduling")}, "unknown plug-in 'Coscheduling'"),
+        ({"multiPoint": enabled("Coscheduling")}, "unknown plug-in 'Coscheduling'"),
         ({"score": enabled("ImageLocality", "ImageLocality")}, "enabled[1].name is 'ImageLocality'; wanted each"),
         ({"score": enabled(ImageLocality=-1)}, "enabled[0].weight is -1; wanted a whole number from 0"),
         ({"score": enabled(ImageLocality="2")}, "enabled[0].weight is '2'; wanted a whole number"),

@@ -35,6 +35,7 @@ from k8slab.domain.probe_times import Probes
 from k8slab.domain.replicas import replicate
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, StateConflict, UnknownName
+from k8slab.limits import REPLICAS
 from k8slab.policies import Policy
 
 
@@ -121,6 +122,7 @@ class LiveCluster:
         """Keep so many pods like this one."""
         if isinstance(replicas, bool) or not isinstance(replicas, int) or replicas < 0:
             raise InputError(f"deployment {name!r}: replicas={replicas!r}; wanted a whole number, 0 or more")
+        REPLICAS.check(replicas, f"deployment {name!r}")
         with self._state.lock:
             request = self._state.schema.vector({PODS: 1, **request_of(template)})
             # A policy that preempts knows budgets by their pods' labels.

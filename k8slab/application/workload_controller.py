@@ -19,6 +19,7 @@ from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import REPLICAS
 
 Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
@@ -213,6 +214,8 @@ class WorkloadController:
         """Ask for another number of pods."""
         if replicas < 0:
             raise InputError(f"workload {self._specs[owner].name!r}: {replicas} replicas; wanted 0 or more")
+        if replicas > REPLICAS.maximum:  # Autoscalers call this often; the message is built only if needed.
+            REPLICAS.check(replicas, f"workload {self._specs[owner].name!r}")
         if self._replicas[owner] != replicas:
             self._replicas[owner] = replicas
             self._dirty.add(owner)

@@ -14,6 +14,8 @@ from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
+from k8slab.limits import NODES
+from k8slab.limits import PODS as POD_LIMIT
 
 GIB: Final = 2**30
 MIB: Final = 2**20
@@ -34,10 +36,11 @@ LARGEST_SHARE: Final = 1 / 7
 def synthetic_cluster(nodes: int, zones: int, seed: int) -> Cluster:
     """See Cluster.synthetic."""
     nodes, zones, seed = checked_count("nodes", nodes), checked_count("zones", zones), checked_count("seed", seed, 0)
+    NODES.check(nodes, "Cluster.synthetic")
     shape = np.arange(nodes) % len(SHAPES)
     rng = np.random.default_rng([seed, 1])
     rng.shuffle(shape)
-    zone = _parts.sealed((np.arange(nodes) % zones).astype(np.int32))
+    zone = _parts.sealed((np.arange(nodes) % min(zones, nodes)).astype(np.int32))
     names = tuple(f"zone-{number + 1}" for number in range(min(zones, nodes)))
     return Cluster.of(
         Names(prefix="node-", count=nodes),
@@ -50,6 +53,7 @@ def synthetic_cluster(nodes: int, zones: int, seed: int) -> Cluster:
 def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | None) -> Workload:
     """See Workload.synthetic."""
     pods = checked_count("pods", pods)
+    POD_LIMIT.check(pods, "Workload.synthetic")
     classes, seed = min(checked_count("classes", classes), pods), checked_count("seed", seed, 0)
     if cluster is not None and not isinstance(cluster, Cluster):
         raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster, or None")

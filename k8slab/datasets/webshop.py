@@ -11,6 +11,7 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.limits import NODES, REPLICAS
 
 Object = dict[str, Any]
 
@@ -31,6 +32,8 @@ def webshop(nodes: int = 60, scale: int = 1, seed: int = 0) -> tuple[Cluster, Wo
     >>> webshop()[1]
     Workload(233 pods, 6 distinct requests, 169 cores, 526.5 GiB)
     """
+    NODES.check(nodes, "webshop")
+    REPLICAS.check(scale * sum(app["replicas"] for app in _apps()), "webshop, scale")
     rng = np.random.default_rng(seed)
     machines = [_node(number, rng) for number in range(nodes)]
     apps = {app["name"]: app for app in _apps()}

@@ -9,6 +9,7 @@ from typing import Any, Final
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.side_by_side import side_by_side
+from k8slab.limits import TRIALS
 from k8slab.simulation.raft_lab import RaftLab
 
 # About half a second of work: short enough for the bar to move and for Ctrl-C to be prompt.
@@ -89,6 +90,7 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
     """
     if schedules < 1 or seed < 0:
         raise InputError(f"schedules={schedules}, seed={seed}: wanted one schedule or more, and a seed of 0 or more")
+    TRIALS.check(schedules, "schedules")
     blocks = [range(first, min(first + _BLOCK, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK)]
     total = Soak(seed, 0, 0, 0, 0, 0, 0, ())
     with progress_bar("fault schedules", schedules, show=progress) as bar:

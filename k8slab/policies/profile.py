@@ -8,12 +8,10 @@ is that of a default plug-in which is enabled anew without one.
 
 from __future__ import annotations
 
-import json
+import difflib
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from os import PathLike
-from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from k8slab.domain.api_parsing import (
@@ -29,19 +27,19 @@ from k8slab.domain.api_parsing import (
     texts_of,
     whole_of,
 )
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
+from k8slab.policies.configuration_file import KIND, Source, read_configuration
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.sampling import Sampling
 
-Source: TypeAlias = str | PathLike[str] | Mapping[str, Any]
 Object: TypeAlias = Mapping[str, Any]
 Weighted: TypeAlias = dict[str, int]
 
 API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
-KIND: Final = "KubeSchedulerConfiguration"
 DEFAULT_NAME: Final = "default-scheduler"
 
 # Every plug-in of kube-scheduler v1.34 and the extension points it has, in the order of the default profile.
@@ -117,7 +115,7 @@ def policy_from_configuration(source: Source, profile: str | None = None, *, nam
     >>> policy_from_configuration({"profiles": [{"pluginConfig": [packing]}]}).name
     'default-scheduler'
     """
-    document = _document(source)
+    document = read_configuration(source)
     known_only(document, "", _FIELDS)
     _check_header(document, KIND, "")
     chosen, path = _profile(document, profile)
@@ -141,40 +139,6 @@ def policy_from_configuration(source: Source, profile: str | None = None, *, nam
 
 
 # -- the document --------------------------------------------------------------
-
-
-def _document(source: Source) -> Object:
-    if isinstance(source, Mapping):
-        return mapping_of(source, "the configuration")
-    if not isinstance(source, str | PathLike):
-        refuse("the configuration", source, "a path, a text or an object")
-    text = str(source)
-    if isinstance(source, str) and ("\n" in source or source.lstrip().startswith("{")):
-        return _parsed(text, "the configuration")
-    path = Path(source)
-    try:
-        return _parsed(path.read_text(encoding="utf-8-sig"), path.name)
-    except OSError as error:
-        raise InputError(f"cannot read a configuration from {text!r}: {error.strerror or error}") from error
-    except UnicodeDecodeError as error:
-        raise InputError(f"{path.name}: no text in UTF-8: {error}") from error
-
-
-def _parsed(text: str, origin: str) -> Object:
-    """JSON where it looks like it, else YAML: one object."""
-    if text.lstrip().startswith("{"):
-        try:
-            return mapping_of(json.loads(text), origin)
-        except json.JSONDecodeError as error:
-            raise InputError(f"{origin}: not JSON: {error}") from error
-    try:
-        import yaml  # type: ignore[import-untyped, unused-ignore]
-    except ImportError as error:
-        raise InputError(f"{origin}: no JSON, and YAML needs pyyaml: pip install 'k8slab[yaml]'") from error
-    try:
-        return mapping_of(yaml.safe_load(text), origin)
-    except yaml.YAMLError as error:
-        raise InputError(f"{origin}: not YAML: {error}") from error
 
 
 def _check_header(found: Object, kind: str, path: str) -> None:
@@ -232,8 +196,18 @@ class _Set:
         disabled = []
         for where, item in objects_of(content.get("disabled"), f"{path}.disabled"):
             known_only(item, where, ("name", "weight"))
-            disabled.append("*" if item.get("name") == "*" else _plugin_name(item, where))
+            name = text_of(item.get("name"), f"{where}.name")
+            if name != "*" and name not in EXTENSION_POINTS:
+                _warn_unknown_disabled(name, where)
+            disabled.append(name)
         return cls(enabled, frozenset(disabled))
+
+
+def _warn_unknown_disabled(name: str, path: str) -> None:
+    near = difflib.get_close_matches(name, EXTENSION_POINTS, n=1, cutoff=0.85)
+    guess = f" Did you mean {near[0]!r}?" if near else ""
+    message = f"{path}: unknown plug-in {name!r} is ignored, as in kube-scheduler.{guess}"
+    emit_warnings([Notice("unknown-plugin", message)])
 
 
 def _plugin_name(item: Object, path: str) -> str:

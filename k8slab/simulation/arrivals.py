@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -12,6 +11,7 @@ import numpy.typing as npt
 from k8slab.domain.columns import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
+from k8slab.limits import BURSTS, PODS
 from k8slab.simulation.distributions import Span
 from k8slab.units import duration_ns
 
@@ -88,6 +88,9 @@ class Bursts:
         """int64[]"""
         means = duration_ns(self.quiet), duration_ns(self.burst)
         gaps = duration_ns(self.every), duration_ns(self.burst_every)
+        cycles = until_ns / sum(means)
+        BURSTS.check(cycles, "Bursts, until / (quiet + burst)")
+        PODS.check(cycles * (means[0] / gaps[0] + means[1] / gaps[1]), "expected arrivals (until / every)")
         parts, start, bursting = [], 0.0, False
         while start < until_ns:
             stop = min(start + rng.exponential(means[bursting]), float(until_ns))
@@ -119,6 +122,5 @@ ARRIVALS: Final = {"poisson": Poisson, "diurnal": Diurnal, "bursts": Bursts}
 
 def _uniform(mean: float, until_ns: int, rng: np.random.Generator) -> Ints:
     """A Poisson number of instants, alike over the whole time."""
-    if not math.isfinite(mean) or mean > 2e9:
-        raise InputError(f"{mean:,.0f} arrivals are too many; wanted at most 2,000,000,000")
+    PODS.check(mean, "expected arrivals (until / every)")
     return np.sort(rng.integers(0, max(until_ns, 1), size=int(rng.poisson(mean)) if until_ns > 0 else 0))

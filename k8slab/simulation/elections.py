@@ -16,6 +16,7 @@ import numpy.typing as npt
 
 from k8slab.errors import InputError
 from k8slab.kernels import elections as kernels
+from k8slab.limits import TRIALS
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -184,6 +185,7 @@ def run_elections(
         raise InputError(f"until={until!r}: wanted one of {', '.join(_UNTIL)}")
     if trials < 1 or horizon <= 0.0:
         raise InputError(f"trials={trials}, horizon={horizon}: wanted one trial at least, and a time to play")
+    TRIALS.check(trials, "trials")
     if crash and not setup.dead:
         raise InputError("crash=True, but dead=0: the leader that dies is one of the dead; wanted dead=1 or more")
     ended, served = np.empty(trials), np.empty(trials)

@@ -22,6 +22,7 @@ from k8slab.domain.streams import Streams
 from k8slab.domain.taints import toleration_of
 from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import VirtualClock
+from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.player import Player
 from k8slab.policies.plugins import PodTopologySpread
@@ -30,7 +31,7 @@ from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.kubelets import Kubelets
 from k8slab.simulation.stretch import PlayerPort, Stretch
 from k8slab.simulation.usage import PodUsage, Usage
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, Part, PodStream, StatefulSet
+from k8slab.simulation.workloads import DaemonSet, Deployment, Job, Part, PodStream, StatefulSet, initial_pods
 from k8slab.simulation.world import World
 from k8slab.state.cluster_state import ClusterState
 from k8slab.units import amount, duration_ns
@@ -45,6 +46,7 @@ def new_world(
 
     Raises InputError where two parts share a name.
     """
+    POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
     clock = VirtualClock()
     streams = Streams(seed)
     state = _as_spread_by_default(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)

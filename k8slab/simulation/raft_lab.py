@@ -10,6 +10,7 @@ from typing import Final
 from k8slab.domain.raft import Message, RaftConfig
 from k8slab.domain.raft.errors import LogConflict
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import RAFT_MEMBERS
 from k8slab.simulation.linearizability import check_linearizable
 from k8slab.simulation.raft_faults import (
     LEADER,
@@ -59,6 +60,7 @@ class RaftLab:
         clocks: ClockModel | None = None,
         sessions: bool = True,
     ) -> None:
+        RAFT_MEMBERS.check(members, "RaftLab")
         names = tuple(f"n{number}" for number in range(1, members + 1)) if isinstance(members, int) else members
         self.config = config if config is not None else DEFAULT
         self.sessions = sessions

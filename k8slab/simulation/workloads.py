@@ -11,6 +11,7 @@ from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import REPLICAS
 from k8slab.simulation.arrivals import ArrivalProcess
 from k8slab.simulation.distributions import Distribution, Span, as_distribution
 from k8slab.simulation.usage import Load, Usage
@@ -132,6 +133,7 @@ class Deployment(_Template):
     def __post_init__(self) -> None:
         super().__post_init__()
         self._whole("replicas", self.replicas, 0)
+        REPLICAS.check(self.replicas, str(self))
 
 
 # Each takes a round of the loops in one instant, of which there are a thousand.
@@ -155,6 +157,7 @@ class StatefulSet(_Template):
     def __post_init__(self) -> None:
         super().__post_init__()
         self._whole("replicas", self.replicas, 0)
+        REPLICAS.check(self.replicas, str(self))
         if not isinstance(self.parallel, bool):
             raise InputError(f"{self}: parallel={self.parallel!r}; wanted true or false")
         if self.replicas > MOST_AT_ONCE and not self.parallel and not duration_ns(self.startup):
@@ -183,6 +186,7 @@ class Job(_Template):
         super().__post_init__()
         self._whole("completions", self.completions, 1)
         self._whole("parallelism", self.parallelism, 1)
+        REPLICAS.check(min(self.parallelism, self.completions), f"{self}: parallelism")
         self._whole("backoff_limit", self.backoff_limit, 0)
         duration_ns(self.at, f"{self}: at")
         as_distribution(self.durations)
@@ -200,3 +204,14 @@ class DaemonSet(_Template):
 
 
 Part = Workload | PodStream | Deployment | StatefulSet | Job | DaemonSet
+
+
+def initial_pods(part: Part, nodes: int) -> int:
+    """Return the number of pods that a workload starts with on a cluster of this size. A stream has none."""
+    if isinstance(part, Deployment | StatefulSet):
+        return part.replicas
+    if isinstance(part, Job):
+        return min(part.parallelism, part.completions)
+    if isinstance(part, DaemonSet):
+        return nodes
+    return len(part) if isinstance(part, Workload) else 0
