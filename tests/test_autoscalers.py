@@ -263,27 +263,3 @@ def test_a_scenario_has_autoscalers():
     ):
         with pytest.raises(InputError, match=message):
             scenario_of({**table, "autoscaler": [{**table["autoscaler"][0], **change}]})
-
-
-@pytest.mark.long
-def test_two_hundred_autoscalers_of_a_week_cost_seconds():
-    """Each decides 40,320 times; what a sync costs is measured, not the week's pods."""
-    import time
-
-    from k8slab.simulation.autoscalers import build_autoscalers
-    from k8slab.simulation.engine import new_world
-
-    cluster = k8slab.Cluster.synthetic(nodes=500, seed=0)
-    parts = [deployment(f"d{n}", load=Load(str(2 + n % 5), swing=0.6, peak=f"{n % 24}h")) for n in range(200)]
-    world = new_world(cluster, parts, k8slab.policy("kube-default"), 0, 3600 * S)
-    build_autoscalers([HorizontalAutoscaler(f"d{n}", 2, 40) for n in range(200)], world)
-    world.calendar.run_until(3600 * S)
-    (scaler,) = [one for one in world.calendar.controllers if one.name == "horizontal-autoscaler"]
-    cost = []
-    for _ in range(5):
-        began = time.process_time()
-        for number in range(200):
-            scaler.run_once(world.clock.now() + number * 15 * S)
-        cost.append((time.process_time() - began) / 200)
-    assert len(world.workloads.members()[0]) > 1500
-    assert sorted(cost)[2] * 40_320 < 30

@@ -328,9 +328,10 @@ def test_there_is_one_orchestrator_also_under_concurrent_first_calls(monkeypatch
 
 
 def test_a_wall_clock_goes_on_when_the_systems_is_set(monkeypatch):
+    earliest = time.time_ns()
     clock = WallClock()
     before = clock.now()
-    assert abs(before - time.time_ns()) < 10**9
+    assert earliest - 10**9 < before < time.time_ns() + 10**9
     for hour_ns in (-3600 * 10**9, 3600 * 10**9):
         monkeypatch.setattr("k8slab.infrastructure.clocks.time.time_ns", lambda at_ns=before + hour_ns: at_ns)
         assert 0 <= clock.now() - before < 60 * 10**9

@@ -7,7 +7,6 @@ called), and under `if TYPE_CHECKING` (never loaded, so it costs nothing and bin
 from __future__ import annotations
 
 import ast
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -280,14 +279,10 @@ def test_nothing_prints_but_the_command_the_progress_bar_and_who_tells_of_compil
 # -- the public face -------------------------------------------------------------
 
 
-def python(code: str, bytecode: Path | None = None) -> str:
-    """What a new interpreter prints when it runs this. bytecode : where it finds and leaves compiled modules"""
-    environment = dict(os.environ)
-    if bytecode is not None:
-        environment.pop("PYTHONDONTWRITEBYTECODE", None)
-        environment["PYTHONPYCACHEPREFIX"] = str(bytecode)
+def python(code: str) -> str:
+    """Run code in a new interpreter and return its output."""
     command = [sys.executable, "-c", code]
-    run = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=False, env=environment, timeout=240)
+    run = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=False, timeout=240)
     assert (run.returncode, run.stderr) == (0, "")
     return run.stdout.strip()
 
@@ -344,30 +339,20 @@ def test_the_original_services_names():
         assert [name for name in names if not hasattr(found, name)] == [], module
 
 
-def test_importing_takes_half_a_second_and_loads_nothing_heavy(tmp_path):
-    code = f"import time; t = time.process_time(); import k8slab; print(time.process_time() - t); {LOADED}"
-    # pip leaves an installed package's bytecode, which the first run stands for. The least of the others counts: the
-    # machine's other work is not ours.
-    runs = [python(code, tmp_path).splitlines() for _ in range(4)]
-    assert all(loaded == "[]" for _, loaded in runs), runs
-    assert min(float(seconds) for seconds, _ in runs) < 0.5
+def test_import_loads_no_heavy_library():
+    assert python(f"import k8slab; {LOADED}") == "[]"
 
 
-def test_the_facades_first_pod_takes_a_second_and_loads_nothing_heavy(tmp_path):
-    """And the process ends although the orchestrator was never closed."""
-    # CPU time, Python's own start with it: by the wall the machine's other work would count.
+def test_scheduling_one_pod_loads_no_heavy_library():
+    """The process also exits although the orchestrator was never closed."""
     code = f"""
-import time
 import k8slab
 orchestrator = k8slab.KubernetesOrchestrator()
 pod = k8slab.Pod("p-1", "web", "default", "", k8slab.PodPhase.PENDING, "nginx")
 assert orchestrator.schedule_pod(pod) and pod.node_id
-print(time.process_time())
 {LOADED}
 """
-    runs = [python(code, tmp_path).splitlines() for _ in range(4)]
-    assert all(loaded == "[]" for _, loaded in runs), runs
-    assert min(float(seconds) for seconds, _ in runs) < 1.0
+    assert python(code) == "[]"
 
 
 def test_a_run_tells_its_numbers_without_loading_what_draws_them():

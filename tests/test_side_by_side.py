@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import pickle
 import signal
@@ -61,11 +62,19 @@ def test_what_a_task_raises_comes_through():
         list(side_by_side(squared_by, range(2), 0))
 
 
-def test_who_stops_listening_ends_them():
-    began = time.monotonic()
-    for _ in side_by_side(time.sleep, [0.0, 60.0], 2):
-        break
-    assert time.monotonic() - began < 30
+def test_closing_the_iterator_cancels_running_tasks(tmp_path):
+    def finish_after(seconds):
+        time.sleep(seconds)
+        (tmp_path / str(seconds)).touch()
+        return os.getpid()
+
+    results = side_by_side(finish_after, [0, 60, 60], 2)
+    _, worker = next(results)
+    results.close()
+    for process in multiprocessing.active_children():
+        if process.pid == worker:
+            process.join(120)
+    assert [file.name for file in tmp_path.iterdir()] == ["0"]
 
 
 SCRIPT = """

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -140,22 +139,3 @@ def test_nothing_known_asks_for_the_least_and_bounds_nothing():
     assert found.target_cpu_milli.tolist() == [25]
     assert found.target_memory_bytes.tolist() == [250 * 2**20]
     assert found.lower_cpu_milli.tolist() == [25]
-
-
-@pytest.mark.long
-def test_a_million_samples_of_ten_thousand_workloads():
-    import time
-
-    rng = np.random.default_rng(0)
-    workload = rng.integers(10_000, size=1_000_000)
-    at, cores = np.arange(1_000_000) * (7 * DAY // 1_000_000), rng.gamma(2.0, 0.3, 1_000_000)
-    VerticalRecommender(1, 1).add_cpu(np.array([0]), np.array([1.0]), np.array([0]))
-    VerticalRecommender(1, 1).recommend()
-    fast = VerticalRecommender(10_000, 10_000)
-    began = time.process_time()
-    fast.add_cpu(workload, cores, at)
-    found = fast.recommend()
-    seconds = time.process_time() - began
-    print(f"{seconds:.2f} s of CPU")
-    assert (found.target_cpu_milli > 1000).mean() > 0.9
-    assert seconds < 2

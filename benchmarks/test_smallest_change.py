@@ -1,0 +1,17 @@
+"""CPU time to find the smallest change that makes a pod schedulable."""
+
+import time
+
+import pytest
+
+import k8slab
+from k8slab.experiments.smallest_change import smallest_change
+from tests.support.unschedulable_pods import LARGE_CASES, LARGE_IDS, large
+
+
+@pytest.mark.benchmark(timer=time.process_time)
+@pytest.mark.parametrize(("spec", "size", "sets", "complete"), LARGE_CASES, ids=LARGE_IDS)
+def test_smallest_change_on_5000_nodes(benchmark, spec, size, sets, complete):
+    found = benchmark.pedantic(smallest_change, (k8slab.policy("kube-default"), *large(spec), 0))
+    assert (found.size, len(found.changes), found.complete) == (size, sets, complete)
+    assert benchmark.stats.stats.median < 2

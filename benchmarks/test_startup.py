@@ -1,0 +1,40 @@
+"""Time to a first result in a new interpreter."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pandas as pd
+import pytest
+
+from tests.support.paths import ROOT
+
+IMPORT = "import k8slab; assert k8slab.__version__"
+FIRST_POD = """
+import k8slab
+pod = k8slab.Pod("p-1", "web", "default", "", k8slab.PodPhase.PENDING, "nginx")
+assert k8slab.KubernetesOrchestrator().schedule_pod(pod) and pod.node_id
+"""
+
+
+def cpu_seconds_of(code, bytecode):
+    """Return the least CPU time of four runs. The first run writes the bytecode that pip would install."""
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(bytecode)}
+    command = [sys.executable, "-c", f"{code}\nimport time; print(time.process_time())"]
+    return min(float(subprocess.check_output(command, cwd=ROOT, env=environment)) for _ in range(4))
+
+
+@pytest.mark.parametrize(("code", "limit_s"), [(IMPORT, 0.5), (FIRST_POD, 1.0)], ids=["import", "first pod"])
+def test_startup(benchmark, tmp_path, code, limit_s):
+    seconds = benchmark.pedantic(cpu_seconds_of, (code, tmp_path))
+    benchmark.extra_info.update(cpu_s=seconds, ratio_to_numpy_import=seconds / cpu_seconds_of("import numpy", tmp_path))
+    assert seconds < limit_s
+
+
+def test_default_comparison(benchmark, tmp_path):
+    command = [sys.executable, "-m", "k8slab", "compare", "--json", "--out", str(tmp_path)]
+    output = benchmark.pedantic(subprocess.check_output, (command,), {"cwd": ROOT})
+    assert json.loads(output)["manifest"]["workload"]["pods"] == 8152
+    assert len(pd.read_csv(tmp_path / "runs.csv")) >= 100
+    assert benchmark.stats.stats.median < 300
