@@ -61,7 +61,7 @@ class Fits:
         self._spreading = any(_keeps_others_away(spec) for spec in nodes.bound_specs)
         # PreferNoSchedule taints that there have been.
         self._disliked = disliked([*(template.taints for template in templates), *nodes.taints.values])
-        self._odd_policy = not all(_is_known(item) for item in policy.filters)
+        self._odd_policy = not all(_is_known(item) for profile in policy.profiles for item in profile.filters)
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
@@ -132,7 +132,8 @@ class Fits:
         if not len(rows):
             return
         pods = self._state.pod_columns(rows)
-        keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes])
+        profiles = self._policy.profile_indices(pods)
+        keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes, profiles])
         where, first = grouped(keys)
         numbers, new = [], []
         for key, place in zip(map(tuple, keys[first].tolist()), first.tolist(), strict=True):
@@ -186,7 +187,7 @@ class Fits:
             nodes, state=np.zeros(count, dtype=np.int8), alive=np.ones(count, dtype=np.bool_), bound=None,
             nominated=None, devices=None,
         )  # fmt: skip
-        policy = replace(self._policy, filters=tuple(item for item in self._policy.filters if is_static(item)))
+        policy = self._policy.map_profiles(lambda one: replace(one, filters=tuple(filter(is_static, one.filters))))
         pods = self._state.pod_columns(sample)
         snapshot = policy.snapshot(ready, pods)
         found = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(len(sample), -1)

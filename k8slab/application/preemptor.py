@@ -64,8 +64,8 @@ class Preemptor:
         self._sink = sink
         self._seed = seed
         self._namespace_of = namespace_of
-        self._known_rules = knows_rules(policy)
-        self._quick = Victims(policy, state, seed=seed) if compiled else None
+        self._known_rules = all(knows_rules(one) for one in policy.profiles if one.post_filter is not None)
+        self._quick = {one: Victims(one, state, seed=seed) for one in policy.profiles} if compiled else {}
         # By pod; it waits as long as it has its promise.
         self._waits: dict[int, _Wait] = {}
 
@@ -166,7 +166,8 @@ class Preemptor:
         if self._policy.may_overfill or any(item.held < 0 for spec in columns.bound_specs for item in spec.adjustments):
             return ~may
         there, pods = np.flatnonzero(state.pod_node >= 0), state.pod_columns(pod_rows)
-        kind, first = numbered([pods.priority, pods.tolerations.codes, pods.specs.codes])
+        profiles = self._policy.profile_indices(pods)
+        kind, first = numbered([pods.priority, pods.tolerations.codes, pods.specs.codes, profiles])
         for number, pod in enumerate(first.tolist()):
             same = np.flatnonzero(kind == number)
             go = there[state.pod_priority[there] < pods.priority[pod]]
@@ -199,22 +200,25 @@ class Preemptor:
 
         promised : the node that it was promised, -1 for none
         """
-        budgets = self._allowed(now_ns)
-        if self._quick is not None and self._quick.can(pod):
-            return self._quick.find(pod, promised, budgets)
+        profile = self._policy.for_pod(pod, 0)
+        if profile.post_filter is None:
+            return None
+        budgets, quick = self._allowed(now_ns), self._quick.get(profile)
+        if quick is not None and quick.can(pod):
+            return quick.find(pod, promised, budgets)
         spec, node = pod.spec(0), self._state.node_name(promised) if promised >= 0 else ""
         if spec.nominated_to != node:
             pod = replace(pod, specs=Codes.of([replace(spec, nominated_to=node)]))
         columns = self._state.node_columns()
         nodes = replace(columns, objects=replace(columns.objects, budgets=budgets))
-        snapshot = self._policy.snapshot(nodes, pod)
-        judged = self._policy.judge(snapshot, 0, seed=self._seed)
+        snapshot = profile.snapshot(nodes, pod)
+        judged = profile.judge(snapshot, 0, seed=self._seed)
         if judged.chosen >= 0:
             return None
-        chances = None if self._quick is None else self._quick.chances(snapshot, judged)
-        if self._quick is not None and chances is not None:
-            return self._quick.find(pod, promised, budgets, chances)
-        found = self._policy.preempt(snapshot, 0, judged, seed=self._seed)
+        chances = None if quick is None else quick.chances(snapshot, judged)
+        if quick is not None and chances is not None:
+            return quick.find(pod, promised, budgets, chances)
+        found = profile.preempt(snapshot, 0, judged, seed=self._seed)
         if not found.eligible:
             return None
         placed = snapshot.placed.pods.rows

@@ -205,7 +205,7 @@ class QueuedScheduler:
         if not judged.alive.any():
             # Nothing refused the pod, so no event could be waited for.
             return self._failed(pod, "no nodes available to schedule pods", "unschedulable")
-        if self._policy.post_filter is None:
+        if self._policy.for_pod(self._state.pod_columns(np.array([pod.row])), 0).post_filter is None:
             return self._wait(pod, judged)
         try:
             found = self._preemption(pod) if self._may_preempt(pod) else None

@@ -21,6 +21,7 @@ from k8slab.cli.results import (
 from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.text import read_text
+from k8slab.limits import SEEDS
 
 if TYPE_CHECKING:
     from k8slab.experiments.counterfactual import Counterfactual
@@ -35,14 +36,18 @@ def simulate_command(
         str | None, typer.Option("--until", metavar="TIME", help="How long, as 7d or 90m. Default: the scenario's.")
     ] = None,
     policy: Annotated[
-        str | None, typer.Option("--policy", "-p", metavar="NAME", help="The policy. Default: the scenario's.")
+        str | None,
+        typer.Option(
+            "--policy", "-p", metavar="NAME|FILE",
+            help="A policy name or a KubeSchedulerConfiguration file. Default: the scenario's.",
+        ),
     ] = None,
     seed: Annotated[
         int | None, typer.Option("--seed", metavar="N", min=0, help="Of all that is random. Default: the scenario's.")
     ] = None,
     against: Annotated[
         str | None,
-        typer.Option("--against", metavar="NAME", help="A second policy on the same time, and what differs."),
+        typer.Option("--against", metavar="NAME|FILE", help="A second policy on the same time, and what differs."),
     ] = None,
     seeds: Annotated[
         int,
@@ -118,6 +123,7 @@ def simulate_command(
             "nothing to simulate: wanted a scenario, a TOML file. To begin with one: "
             "k8slab simulate --example > scenario.toml && k8slab simulate scenario.toml"
         )
+    SEEDS.check(seeds, "--seeds")
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} without --against; wanted a second policy to compare over so many seeds")
     changes: dict[str, Any] = {"until": _span(until), "policy": policy, "seed": seed}

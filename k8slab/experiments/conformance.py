@@ -7,11 +7,9 @@ accident: a case that raises has failed, one given twice counts once, and no cas
 
 from __future__ import annotations
 
-import gzip
 import hashlib
 import json
 import traceback
-import zlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -23,7 +21,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
+from k8slab.files.documents import parse_json
 from k8slab.files.output import write_text
+from k8slab.files.text import read_text
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -353,19 +353,13 @@ def records(paths: Iterable[Path]) -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 
 def _records_of(path: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    try:
-        with path.open("rb") as probe:
-            zipped = probe.read(2) == b"\x1f\x8b"
-        with gzip.open(path) if zipped else path.open("rb") as stream:
-            if ".jsonl" in path.name[-len(".jsonl.gz") :]:
-                for number, line in enumerate(stream, 1):
-                    if line.strip():
-                        yield f"{path.name}, line {number}", _object(line, f"{path.name}, line {number}")
-            else:
-                yield from _items(_parsed(stream.read(), path.name), path.name)
-    except (OSError, EOFError, zlib.error) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise InputError(f"cannot read cases from {str(path)!r}: {reason}") from error
+    text = read_text(path, "cases")
+    if ".jsonl" not in path.name[-len(".jsonl.gz") :]:
+        yield from _items(parse_json(text, path.name), path.name)
+        return
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.strip():
+            yield f"{path.name}, line {number}", _object(line, f"{path.name}, line {number}")
 
 
 def _items(content: Any, name: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -377,18 +371,11 @@ def _items(content: Any, name: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
         yield where, item
 
 
-def _object(line: bytes, where: str) -> Mapping[str, Any]:
-    found = _parsed(line, where)
+def _object(line: str, where: str) -> Mapping[str, Any]:
+    found = parse_json(line, where)
     if not isinstance(found, dict):
         raise InputError(f"{where}: found {type(found).__name__}; wanted an object")
     return found
-
-
-def _parsed(content: bytes, where: str) -> Any:
-    try:
-        return json.loads(content)
-    except ValueError as error:
-        raise InputError(f"{where}: not JSON: {error}") from error
 
 
 def _clipped(text: str) -> str:

@@ -14,6 +14,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.side_by_side import side_by_side
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import write_text
+from k8slab.limits import SEEDS
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ def lived_otherwise(
     """See `Run.counterfactual`."""
     if isinstance(seeds, bool) or not isinstance(seeds, int) or seeds < 1:
         raise InputError(f"seeds={seeds!r}; wanted a whole number, 1 or more")
+    SEEDS.check(seeds, "seeds")
     until_ns, runs = base.until_ns, 2 * seeds - 1
     span = f"{until_ns}ns"
     what = f"{runs} runs of" if runs > 1 else "once more"

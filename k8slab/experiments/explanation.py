@@ -65,7 +65,8 @@ class Explanation:
         from k8slab.experiments.smallest_change import smallest_change_on
 
         snapshot = placement.snapshot(number)
-        judged = placement.policy.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
+        profile = placement.policy.for_pod(snapshot.pods, row)
+        judged = profile.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
         found = _preemption(placement, snapshot, row, judged)
         lost = lost_to(placement, row)
         names = placement.cluster.names
@@ -80,7 +81,7 @@ class Explanation:
         second = int(np.argmax(others)) if np.isfinite(others).any() else -1
         return cls(
             pod=placement.workload.names[row],
-            policy=placement.policy.name,
+            policy=profile.name + ("" if profile is placement.policy else f" (profile {profile.scheduler_name})"),
             frame=_frame(judged, names.to_array()),
             chosen=names[node] if node >= 0 else None,
             runner_up=names[second] if second >= 0 else None,
@@ -91,7 +92,7 @@ class Explanation:
             preemption=found.message if found else "",
             gone_for=None if lost is None else placement.workload.names[int(placement.arrival[lost.by])],
             promised=judged.promised,
-            _change=lambda: smallest_change_on(placement.policy, placement.snapshot(number), row),
+            _change=lambda: smallest_change_on(profile, placement.snapshot(number), row),
         )
 
     @property
@@ -159,7 +160,7 @@ def lost_to(placement: Placement, row: int) -> Eviction | None:
 
 def _preemption(placement: Placement, snapshot: Snapshot, row: int, judged: Evaluation) -> Preemption | None:
     """What the policy's post_filter made of it; None if it wasn't asked."""
-    if judged.chosen >= 0 or judged.gate or placement.policy.post_filter is None:
+    if judged.chosen >= 0 or judged.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
         return None
     return placement.policy.preempt(snapshot, row, judged, seed=placement.seed, ties=placement.ties)
 

@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
@@ -21,6 +22,7 @@ from k8slab.experiments.retrace import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.policy import Eviction, check_seed, check_ties
 from k8slab.policies.preemption import use_budgets
+from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.snapshot import Guest, Snapshot
 from k8slab.units import counted
 
@@ -47,7 +49,7 @@ def schedule(
 ) -> Placement:
     """Place a workload's pods one after another on a cluster; gives the Placement.
 
-    policy   : a name of `policy_names()`, or a Policy
+    policy   : a name of `policy_names()`, a Policy, or the path of a KubeSchedulerConfiguration
     seed     : draws among equal nodes where the tie rule is random; whole, from 0
     ties     : "lowest" or "random"; None leaves the policy's own rule
     order    : int[P], the workload's rows in the order they arrive; None for as they stand
@@ -81,6 +83,7 @@ def schedule(
     rule = chosen.ties if ties is None else check_ties(ties)
     if not len(cluster):
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
+    emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
     arrival = checked_order(order, len(workload))
     leave = checked_departures(departures, arrival, len(workload))
     shown = progress is not False
@@ -356,7 +359,7 @@ class Placement:
         failed = failed[np.argsort(self._arrival_of[failed])]
         pods = self._pods
         # Pods that ask the same but may go elsewhere fail for reasons of their own.
-        kinds = [pods.specs.codes[failed], pods.tolerations.codes[failed]]
+        kinds = [pods.specs.codes[failed], pods.tolerations.codes[failed], self.policy.profile_indices(pods)[failed]]
         shapes, first, counts = _distinct(np.column_stack([pods.requests[failed], *kinds]))
         rows, schema = failed[first], self.schema
         arrival = self._arrival_of[rows]

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import nullcontext
+from operator import length_hint
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -19,7 +20,10 @@ from k8slab.experiments.fgd_trace import TRACES, Trace, read_trace
 from k8slab.experiments.go_random import check_go_seed
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.reproduction import CURVES, Reproduction
+from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
+from k8slab.limits import SEEDS as SEED_LIMIT
+from k8slab.limits import WORKERS
 
 SEEDS: Final = tuple(range(42, 52))
 JOURNAL: Final = "runs.jsonl"
@@ -61,6 +65,7 @@ def reproduce_fgd(
     keys = [Key(trace, policy, seed) for trace in read for seed in _seeds(seeds) for policy in _policies(policies)]
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
+    WORKERS.check(workers, "workers")
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
     result = Reproduction.reading(published, {name: trace.source for name, trace in read.items()})
@@ -143,7 +148,7 @@ class Journal:
         kept = []
         for line in lines:
             try:
-                found = json.loads(line)
+                found = parse_json(line, self._path.name)
                 key = Key(found["row"]["trace"], found["row"]["policy"], found["row"]["seed"])
                 inputs = found.pop("inputs")
             except (ValueError, KeyError, TypeError):
@@ -179,4 +184,5 @@ def _policies(names: Iterable[str] | None) -> list[str]:
 
 
 def _seeds(seeds: Iterable[int] | None) -> list[int]:
+    SEED_LIMIT.check(length_hint(seeds), "seeds")
     return [check_go_seed(seed) for seed in dict.fromkeys(SEEDS if seeds is None else seeds)] or list(SEEDS)

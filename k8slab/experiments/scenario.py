@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import partial
@@ -20,13 +19,17 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.experiments.scenario_health import FAULTS, check_faults, health_of
 from k8slab.experiments.simulation import Simulation
+from k8slab.files.documents import parse_toml
+from k8slab.files.text import read_text
+from k8slab.limits import PODS
+from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
 from k8slab.policies import gpu_policy_names, policy, policy_names
 from k8slab.simulation.arrivals import ARRIVALS, Replay
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.store import Store
 from k8slab.simulation.usage import Load, Usage
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet
+from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet, initial_pods
 from k8slab.units import amount, duration_ns
 
 Table = Mapping[str, Any]
@@ -69,21 +72,12 @@ def load_scenario(path: str | Path, **overrides: Any) -> Scenario:
     parsed, a key that nothing has (and the nearest that there is), and a value that can't be used.
     """
     file = Path(path)
-    try:
-        text = file.read_text(encoding="utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8 text"
-        raise InputError(f"cannot read the scenario {str(file)!r}: {reason}") from error
-    return parse_scenario(text, str(file), folder=file.parent, **overrides)
+    return parse_scenario(read_text(file, "the scenario"), str(file), folder=file.parent, **overrides)
 
 
 def parse_scenario(text: str, source: str = "scenario", *, folder: Path | None = None, **overrides: Any) -> Scenario:
     """The scenario of a TOML text, by the rules of `load_scenario`."""
-    try:
-        table = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise InputError(f"{source}: it isn't TOML: {error}") from error
-    return scenario_of(table, source, folder=folder, **overrides)
+    return scenario_of(parse_toml(text, source), source, folder=folder, **overrides)
 
 
 def example_scenario() -> str:
@@ -249,6 +243,7 @@ class _Reader:
         count = table.get("count", 1)
         if isinstance(count, bool) or not isinstance(count, int) or count < 1:
             raise InputError(f"{self.source}, {where}: count is {count!r}; wanted a whole number, 1 or more")
+        WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
         rest = {key: value for key, value in table.items() if key != "count"}
         makers: dict[str, Any] = {"usage": partial(self.build, Usage)}
         if kind is Deployment:
@@ -258,6 +253,7 @@ class _Reader:
         made = self.build(kind, rest, where, extra=("count",), **makers)
         if "count" not in table:
             return [made]
+        PODS.check(count * initial_pods(made, nodes=1), f"{self.source}, {where}, count")
         return [self.build(kind, {**rest, "name": f"{made.name}-{n}"}, where, **makers) for n in range(count)]
 
     def shapes(self, value: Any, where: str, cluster: Cluster) -> Workload:
@@ -277,7 +273,7 @@ class _Reader:
             return Workload.of(
                 ["shape"], vector[None], schema, priority=[like.priority],
                 namespaces=Codes.constant(like.namespace, 1), tolerations=Codes.constant(tolerated, 1),
-                labels={key: Codes.constant(value, 1) for key, value in like.labels.items()},
+                labels={key: Codes.constant(value, 1) for key, value in like.pod_labels().items()},
                 specs=Codes.constant(like.pod_spec(), 1) if like.spec else None,
             )  # fmt: skip
         self.known_keys(table, ("classes", "pods", "seed"), where)
@@ -389,7 +385,7 @@ class _Reader:
             return make(*arguments, **named)
         except K8slabError as error:
             self.fail(where, error)
-        except (TypeError, ValueError) as error:
+        except (TypeError, ValueError, OverflowError) as error:
             self.fail(where, error)
 
     def fail(self, where: str, error: Exception) -> Never:

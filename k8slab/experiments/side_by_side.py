@@ -15,6 +15,7 @@ from threading import Thread, Timer
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from k8slab.errors import InputError, K8slabError
+from k8slab.limits import WORKERS
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -45,6 +46,7 @@ def side_by_side(
 
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
+    WORKERS.check(workers, "workers")
     left = deque(enumerate(tasks))
     helpers = _Helpers(call, left, workers or cpu_count())
     late = Timer(PATIENCE_S, helpers.take_over)

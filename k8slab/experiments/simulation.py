@@ -11,10 +11,13 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import listed
+from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.routing import missing_profile_notices
+from k8slab.simulation.workloads import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
@@ -84,6 +87,7 @@ class Simulation:
         self.health = health
         self.store = store
         self.policy = as_policy(policy)
+        emit_warnings(missing_profile_notices(self.policy, pods_by_scheduler(self.parts)))
         self.namespaces = listed(namespaces, "namespaces", "Namespaces")
         if self.namespaces or priority_classes:
             from k8slab.application.namespaces import all_rules

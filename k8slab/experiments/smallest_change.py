@@ -176,7 +176,7 @@ def smallest_change(policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: i
     other pods stay where they are: who would have to go is preemption's question. Changes
     nothing. Raises PluginError where a user's plug-in misbehaves.
     """
-    return _Search(RelaxedPod(policy, nodes, pods, pod)).run(policy.name)
+    return _Search(RelaxedPod(policy.for_pod(pods, pod), nodes, pods, pod)).run(policy.name)
 
 
 def smallest_change_on(policy: Policy, snapshot: Snapshot, pod: int) -> SmallestChange:

@@ -37,7 +37,9 @@ def weight_flips(
     for factor in factors:
         if not 0 <= factor < np.inf:
             raise InputError(f"factor {factor!r} of a weight: wanted a number from 0 up")
-    names = [score.name for score, _ in placement.policy.scores]
+    profiles = placement.policy.profiles
+    scores = list(dict.fromkeys((score.name, float(weight)) for one in profiles for score, weight in one.scores))
+    names = [name for name, _ in scores]
     turned = np.zeros((len(names), len(factors)), dtype=np.int64)
     looked = 0
     numbers = range(0, len(placement), every)
@@ -45,14 +47,15 @@ def weight_flips(
         for done, judged in enumerate(placement.replay(numbers)):
             if judged.chosen >= 0:
                 looked += 1
-                turned += _turned(judged, factors)
+                used = [scores.index(pair) for pair in zip(judged.scores, judged.weights.tolist(), strict=True)]
+                turned[used] += _turned(judged, factors)
             bar.reach(done + 1)
     rows = [(name, factor) for name in names for factor in factors]
     flipped = turned.ravel()
     return pd.DataFrame(
         {
             "plugin": np.array([name for name, _ in rows], dtype=object),
-            "weight": np.repeat([float(weight) for _, weight in placement.policy.scores], len(factors)),
+            "weight": np.repeat([weight for _, weight in scores], len(factors)),
             "factor": np.array([float(factor) for _, factor in rows]),
             "decisions": np.full(len(rows), looked, dtype=np.int64),
             "flipped": flipped,

@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from os import PathLike
+from os.path import isfile
 from pathlib import Path as FilePath
 from typing import Any, Final
 
@@ -186,6 +187,14 @@ def policy(name: str, **arguments: Any) -> Policy:
     return make(**arguments)
 
 
+def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
+    """Whether a text names a configuration file, relative to `folder`, instead of a built-in policy."""
+    if text in _SHIPPED or text in _GPU_SHIPPED:
+        return False
+    suffixes = (".yaml", ".yml", ".json", ".gz")
+    return "/" in text or text.lower().endswith(suffixes) or isfile(FilePath(folder or "", text))
+
+
 def as_policy(given: str | PathLike[str] | Policy) -> Policy:
     """A policy from itself, a name, or the file of a KubeSchedulerConfiguration. Raises UnknownName or InputError.
 
@@ -193,10 +202,10 @@ def as_policy(given: str | PathLike[str] | Policy) -> Policy:
     """
     if isinstance(given, Policy):
         return given
-    if isinstance(given, PathLike) or (isinstance(given, str) and given.endswith((".yaml", ".yml", ".json"))):
+    if isinstance(given, PathLike) or (isinstance(given, str) and is_policy_file(given)):
         from k8slab.policies.profile import policy_from_configuration
 
-        return policy_from_configuration(FilePath(given), name=FilePath(given).stem)
+        return policy_from_configuration(FilePath(given), name=FilePath(given).stem, route=True)
     if isinstance(given, str):
         return policy(given)
     raise InputError(f"policy={given!r} is neither a name nor a k8slab.Policy")

@@ -193,7 +193,7 @@ def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
 
 def allowed_nodes(policy: Policy, snapshot: Snapshot, pod: int) -> Mask:
     """bool[N]: what the filters that look at nodes' descriptions alone leave to a pod; nothing while it is gated."""
-    static = [item for item in policy.filters if is_static(item)]
+    static = [item for item in policy.for_pod(snapshot.pods, pod).filters if is_static(item)]
     return Filtering.of(static, Decision.on(snapshot, pod)).feasible & (not snapshot.pods.spec(pod).gates)
 
 

@@ -19,7 +19,7 @@ _BLIND: Final = (plugins.NodeUnschedulable, plugins.NodeName, plugins.TaintToler
 
 def is_blind(policy: Policy, pods: PodColumns) -> bool:
     """Whether of a node's description only its state and taints matter to such pods."""
-    static = [item for item in policy.filters if is_static(item)]
+    static = [item for profile in policy.profiles for item in profile.filters if is_static(item)]
     affinity = [item for item in static if type(item) is plugins.NodeAffinity]
     known = all(type(item) in _BLIND or item in affinity for item in static)
     asks = any(item.added_required is not None for item in affinity)

@@ -32,6 +32,7 @@ from k8slab.policies.compiled import (
 from k8slab.policies.groups import Groups
 from k8slab.policies.policy import Decisions, Path, Policy, Ties
 from k8slab.policies.preempting import may_preempt, most_dry_runs
+from k8slab.policies.routed_scan import RoutedScan
 from k8slab.policies.run import Run, place_stepwise
 from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.tree import place_by_tree, tree_is_faster
@@ -64,12 +65,14 @@ def place(
     if path not in (None, *get_args(Path)):
         raise InputError(f"path={path!r} is none of {', '.join(map(repr, get_args(Path)))}")
     report = progress or (lambda done: None)
-    policy = policy.for_nodes(nodes)
+    policy = policy.for_pods(pods).for_nodes(nodes)
     run = Run(policy, policy.snapshot(nodes, pods), seed, ties, departures)
     run.snapshot.search_start = search_start
     small = len(pods) <= SMALL_PODS and len(pods) * len(nodes) <= SMALL_PAIRS and len(pods) + beside <= SMALL_TOTAL
     if path == "stepwise" or (path is None and small and most_dry_runs(run) <= SMALL_DRY_RUNS):
         return place_stepwise(run, report)
+    if len(policy.profiles) > 1:
+        return _place_routed(run, path, report)
     whole = policy.sampling is None
     devices_asked = path in (None, "scan") and whole and departures is None
     by_devices = place_by_devices(run, report) if devices_asked else None
@@ -96,6 +99,17 @@ def place(
     if path == "groups" or (path is None and not refusal and groups.pays_off()):
         return groups.place_by_groups(report)
     return groups.place_all(report)
+
+
+def _place_routed(run: Run, path: Path | None, report: Callable[[int], None]) -> Decisions:
+    """Place pods of several profiles: by a compiled scan if every profile allows one."""
+    compilable = not (_cannot_see_off(run) or any(_cannot_scan(one, run.snapshot) for one in run.policy.profiles))
+    scan = RoutedScan.of(run) if compilable and path in (None, "scan") else None
+    if scan is not None:
+        return scan.place_all(report)
+    if path is not None:
+        raise InputError(f"policy {run.policy.name!r} can't run its profiles by path {path!r}. Leave path unset.")
+    return place_stepwise(run, report)
 
 
 def _cannot_see_off(run: Run) -> str:

@@ -16,7 +16,9 @@ def hints_of(policy: Policy, objects: Callable[[], ApiObjects]) -> Hints:
 
     objects : those of the cluster as they are now; by them pods are told apart that default constraints spread
     """
-    affinity = next((one for one in policy.filters if isinstance(one, NodeAffinity)), NodeAffinity())
+    # With several profiles no added affinity holds for all pods. Ignoring it only causes extra retries.
+    shared = policy.filters if len(policy.profiles) == 1 else ()
+    affinity = next((one for one in shared if isinstance(one, NodeAffinity)), NodeAffinity())
     spread = next((one for one in policy.filters if isinstance(one, PodTopologySpread)), PodTopologySpread())
 
     def constraints(pod: PodInfo) -> tuple[SpreadConstraint, ...]:

@@ -56,7 +56,7 @@ class Placer:
         ties: Ties | None = None,
         arrays: Mapping[str, npt.NDArray[Any]] | None = None,
     ) -> None:
-        self._policy = replace(policy, post_filter=None)
+        self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
         self._state = state
         self._seed = check_seed(seed)
         self._ties: Ties = policy.ties if ties is None else check_ties(ties)
@@ -172,7 +172,7 @@ class Placer:
         self._pods += len(rows)
         whole = self._policy.for_nodes(nodes)
         many = whole.sampling is None and (self._pods > SMALL_PODS or self._pairs > SMALL_PAIRS)
-        chosen = self._by_kept(whole, nodes, pods) if many else None
+        chosen = self._by_kept(whole, nodes, pods) if many and len(whole.profiles) == 1 else None
         if chosen is not None:
             self._path = "tree"
             return chosen

@@ -172,6 +172,31 @@ class Policy:
     ties: Ties = "lowest"
     post_filter: DefaultPreemption | None = None
     sampling: Sampling | None = None
+    # Set on a profile that is selected by pods' spec.schedulerName.
+    scheduler_name: str = ""
+
+    # -- profiles: see routing.RoutedPolicy ------------------------------------
+
+    @property
+    def profiles(self) -> tuple[Policy, ...]:
+        """The policies that pods are routed to. An ordinary policy is its own only profile."""
+        return (self,)
+
+    def profile_indices(self, pods: PodColumns) -> Ints:
+        """Return the index into `profiles` for each of `pods`."""
+        return np.zeros(len(pods), dtype=np.int64)
+
+    def for_pod(self, pods: PodColumns, pod: int) -> Policy:
+        """Return the profile that places the pod at index `pod` of `pods`."""
+        return self
+
+    def for_pods(self, pods: PodColumns) -> Policy:
+        """Return the profile that places all of `pods`, or this policy if they use several."""
+        return self
+
+    def map_profiles(self, change: Callable[[Policy], Policy]) -> Policy:
+        """Return this policy with the function `change` applied to each profile."""
+        return change(self)
 
     # -- variations ----------------------------------------------------------
 

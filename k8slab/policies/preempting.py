@@ -95,10 +95,13 @@ class Preemptions:
         self._nodes, self._guests = empty_nodes(columns.allocatable, columns.requested), _guests(run, self._bound_row)
         preemption.settle(run.snapshot.placed.node_rows[self._bound_row], self._nodes, self._guests)
         self._work = work_for(columns.requested.shape, len(self._guests.rows), columns.objects.budgets)
-        self._searches = Searches(run.policy, run.snapshot.nodes.schema, len(run.snapshot.nodes))
+        self._searches = {
+            profile: Searches(profile, columns.schema, len(columns))
+            for profile in run.policy.profiles
+            if knows_rules(profile)
+        }
         promised = [bool(spec.nominated_to) for spec in (*self._pods.specs.values, PLAIN)]
         self._promised = np.array(promised)[self._pods.specs.codes]
-        self._known_rules = knows_rules(run.policy)
         self._seen = 0  # the pods before are in the columns here
 
     @property
@@ -109,8 +112,11 @@ class Preemptions:
     def place(self, pod: int) -> Change | None:
         """Let others go for a pod that fits nowhere; None if it stays without a node."""
         already = len(self._run.evictions)
-        can_search = self._known_rules and not self._promised[pod] and self._alone(pod)
-        found = self._search(pod) if can_search else self._ask_run(pod)
+        searches = self._searches.get(self._run.policy.for_pod(self._pods, pod))
+        if searches is not None and not self._promised[pod] and self._alone(pod):
+            found = self._search(pod, searches)
+        else:
+            found = self._ask_run(pod)
         self._seen = pod + 1
         if not found:
             return None
@@ -119,11 +125,11 @@ class Preemptions:
             self._use_budgets(victims)
         return Change(int(self._run.chosen[pod]), pod, victims)
 
-    def _search(self, pod: int) -> bool:
+    def _search(self, pod: int, searches: Searches) -> bool:
         """Let the kernel decide, and note who had to go."""
         from k8slab.kernels import preemption
 
-        run, searches, priority = self._run, self._searches, int(self._pods.priority[pod])
+        run, priority = self._run, int(self._pods.priority[pod])
         draw = draw01(run.seed, int(self._pods.rows[pod])) if run.ties == "random" else 0.0
         known = searches.known((int(self._pod_class[pod]), priority), lambda: run.snapshot, pod)
         node, victims = preemption.preempt(

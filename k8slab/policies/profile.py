@@ -11,7 +11,7 @@ from __future__ import annotations
 import difflib
 import warnings
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, TypeAlias
 
 from k8slab.domain.api_parsing import (
@@ -34,13 +34,13 @@ from k8slab.policies import plugins
 from k8slab.policies.configuration_file import KIND, Source, read_configuration
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
+from k8slab.policies.routing import DEFAULT_NAME, RoutedPolicy
 from k8slab.policies.sampling import Sampling
 
 Object: TypeAlias = Mapping[str, Any]
 Weighted: TypeAlias = dict[str, int]
 
 API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
-DEFAULT_NAME: Final = "default-scheduler"
 
 # Every plug-in of kube-scheduler v1.34 and the extension points it has, in the order of the default profile.
 EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
@@ -95,15 +95,27 @@ _CONSTRAINT: Final = (
 _MOST: Final = 2**31 - 1
 
 
-def policy_from_configuration(source: Source, profile: str | None = None, *, name: str | None = None) -> Policy:
-    """The policy of one profile of a KubeSchedulerConfiguration (kubescheduler.config.k8s.io/v1).
+def policy_from_configuration(
+    source: Source, profile: str | None = None, *, name: str | None = None, route: bool = False
+) -> Policy:
+    """Build a policy from a KubeSchedulerConfiguration (kubescheduler.config.k8s.io/v1).
 
-    source  : the parsed object; its text, JSON or YAML; or a path to it
-    profile : which, by its schedulerName; by default the first
-    name    : what the policy is called; by default as the profile's scheduler
+    Parameters
+    ----------
+    source : path, str or mapping
+        A file, its JSON or YAML text, or the parsed object. The configuration may be
+        one of several documents, or an entry of a ConfigMap.
+    profile : str, optional
+        The schedulerName of the profile that places all pods. By default the first.
+    name : str, optional
+        The name of the policy. By default the profile's schedulerName.
+    route : bool, default False
+        Use all profiles, and place each pod with the one that its schedulerName selects.
+        `profile` then places the pods that select none; by default it is "default-scheduler"
+        if there is one. A path that is passed as a policy is always read this way.
 
-    A policy is one profile, and places whatever pods it is given. Of a configuration with several, place each one's
-    pods by a policy of their own: `Workload.from_kubernetes(dump, scheduler=...)` has the pods of one schedulerName.
+    Notes
+    -----
     A percentageOfNodesToScore of 1 to 99 is heeded, see `Policy.sampled`. Left out, or 0, it leaves every node
     to be looked at: kube-scheduler's own formula is `policy.sampled()`. Plug-ins that need volumes, claims or a
     binder are passed over. A UserWarning says so if the configuration has extenders or switches SchedulingGates
@@ -118,13 +130,26 @@ def policy_from_configuration(source: Source, profile: str | None = None, *, nam
     document = read_configuration(source)
     known_only(document, "", _FIELDS)
     _check_header(document, KIND, "")
-    chosen, path = _profile(document, profile)
-    percentage = _percentage(document, chosen, path)
+    profiles = _profiles(document)
+    if profile is None:
+        profile = DEFAULT_NAME if route and DEFAULT_NAME in profiles else next(iter(profiles))
+    if profile not in profiles:
+        raise UnknownName("profile", profile, profiles)
     if document.get("extenders"):
         warnings.warn("extenders are not asked: the policy decides without them", stacklevel=2)
+    if not route:
+        return _policy(document, *profiles[profile], name)
+    return RoutedPolicy.of(
+        replace(_policy(document, *profiles[key], name or profile), scheduler_name=key)
+        for key in dict.fromkeys([profile, *profiles])
+    )
+
+
+def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Policy:
+    percentage = _percentage(document, chosen, path)
     enabled = _Enabled.of(chosen.get("plugins"), f"{path}.plugins")
     if "SchedulingGates" not in enabled.at("preEnqueue"):
-        warnings.warn("SchedulingGates is off: pods with gates wait all the same", stacklevel=2)
+        warnings.warn("SchedulingGates is off: pods with gates wait all the same", stacklevel=3)
     made = _configured(chosen.get("pluginConfig"), f"{path}.pluginConfig")
     known_as = str(chosen.get("schedulerName") or DEFAULT_NAME)
     return Policy(
@@ -148,8 +173,8 @@ def _check_header(found: Object, kind: str, path: str) -> None:
             refuse(_in(path, key), found[key], wanted)
 
 
-def _profile(document: Object, wanted: str | None) -> tuple[Object, str]:
-    """The profile and its path. Without any there is one, which is kube-scheduler's default."""
+def _profiles(document: Object) -> dict[str, tuple[Object, str]]:
+    """Each profile and its path, by name. Without any there is one, which is kube-scheduler's default."""
     found = [(item, path) for path, item in objects_of(document.get("profiles"), "profiles")] or [({}, "profiles[0]")]
     by_name: dict[str, tuple[Object, str]] = {}
     for item, path in found:
@@ -158,11 +183,7 @@ def _profile(document: Object, wanted: str | None) -> tuple[Object, str]:
         if name in by_name:
             refuse(f"{path}.schedulerName", name, "a name of its own for each profile")
         by_name[name] = (item, path)
-    if wanted is None:
-        return found[0]
-    if wanted not in by_name:
-        raise UnknownName("profile", wanted, by_name)
-    return by_name[wanted]
+    return by_name
 
 
 def _percentage(document: Object, chosen: Object, path: str) -> int:

@@ -85,7 +85,8 @@ class Run:
     def _may_ask(self, pod: int) -> bool:
         """Whether others would go for a pod, if any of them matter less."""
         spec = self.snapshot.pods.spec(pod)
-        return self.policy.post_filter is not None and spec.may_preempt and not spec.gates
+        profile = self.policy.for_pod(self.snapshot.pods, pod)
+        return profile.post_filter is not None and spec.may_preempt and not spec.gates
 
     def _help(self, pod: int, judged: Evaluation) -> int:
         """Let others go for a pod that fits nowhere; gives its node. If there is none, -1, it loses its promise."""
@@ -197,7 +198,8 @@ def _kinds(run: Run, start: int) -> Ints:
     """int64[P]: equal numbers for pods from `start` on of which one fits nowhere if the other doesn't."""
     policy, pods = run.policy, run.snapshot.pods
     known = {plugins.NodeResourcesFit, *STATIC_FILTERS, *OF_OTHER_PODS}
-    own_rules = policy.sampling is not None or policy.post_filter is not None or {*map(type, policy.filters)} - known
+    filters = {type(item) for profile in policy.profiles for item in profile.filters}
+    own_rules = policy.sampling is not None or policy.post_filter is not None or filters - known
     if len(pods) - start < 2 or own_rules or run.departures is not None or len(run.snapshot.nominated.pods):
         return np.arange(len(pods))
     return alike(pods).astype(np.int64)

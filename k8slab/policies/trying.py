@@ -21,8 +21,9 @@ from k8slab.policies.policy import Policy
 
 def filters_only(policy: Policy, *, scoring: bool) -> Policy:
     """The policy as autoscalers try pods: no preemption, no sample of the nodes, and scores only if asked for."""
-    scores = policy.scores if scoring else ()
-    return replace(policy, post_filter=None, sampling=None, scores=scores, ties="lowest")
+    return policy.map_profiles(
+        lambda one: replace(one, post_filter=None, sampling=None, scores=one.scores if scoring else (), ties="lowest")
+    )
 
 
 def fill_by_policy(

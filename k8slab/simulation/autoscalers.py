@@ -30,6 +30,7 @@ from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, InputWarning, UnknownName
+from k8slab.limits import REPLICAS
 from k8slab.simulation.descheduling import Descheduler
 from k8slab.simulation.distributions import Span
 from k8slab.simulation.hpa_manifest import behavior_arguments, metric_arguments, policy_arguments, rules_arguments
@@ -456,6 +457,7 @@ def _whole_bounds(one: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
     for key, value, lowest in (("min_replicas", least, 0), ("max_replicas", most, 1)):
         if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < lowest:
             raise InputError(f"{one}: {key}={value!r}; wanted a whole number, {lowest} or more")
+    REPLICAS.check(least, f"{one}: min_replicas")
     if least > most:
         raise InputError(f"{one}: min_replicas={least} is above max_replicas={most}")
 

@@ -26,12 +26,23 @@ from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.player import Player
 from k8slab.policies.plugins import PodTopologySpread
+from k8slab.policies.routed_placer import RoutedPlacer
+from k8slab.policies.routing import RoutedPolicy
 from k8slab.simulation.arriving import Arrivals
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.kubelets import Kubelets
 from k8slab.simulation.stretch import PlayerPort, Stretch
 from k8slab.simulation.usage import PodUsage, Usage
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, Part, PodStream, StatefulSet, initial_pods
+from k8slab.simulation.workloads import (
+    DaemonSet,
+    Deployment,
+    Job,
+    Part,
+    PodStream,
+    StatefulSet,
+    initial_pods,
+    pods_by_scheduler,
+)
 from k8slab.simulation.world import World
 from k8slab.state.cluster_state import ClusterState
 from k8slab.units import amount, duration_ns
@@ -62,9 +73,9 @@ def new_world(
             bare.add(part, kubelets, usage)
         else:
             births.add(workloads.add(_spec(part, state.schema)), part)
-    make = placer if placer is not None else (lambda policy, state, seed: Player(policy, state, seed=seed))
-    decides, force, arrivals = make(policy, state, seed), policy.may_overfill, bare.arrivals()
-    by_room = _decides_by_room(policy, cluster.objects)
+    decides = _placer(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
+    force, arrivals = policy.may_overfill, bare.arrivals()
+    by_room = all(_decides_by_room(profile, cluster.objects) for profile in policy.profiles)
     scheduler = SchedulingController(state, decides, sink, force=force, by_room=by_room)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
     if isinstance(decides, PlayerPort):
@@ -72,6 +83,15 @@ def new_world(
     return World(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage
     )
+
+
+def _placer(policy: Policy, state: ClusterState, seed: int, cluster: Cluster, parts: Sequence[Part]) -> PlacerPort:
+    """Return a placer that can fast-forward, unless the run's pods use several profiles."""
+    if not isinstance(policy, RoutedPolicy):
+        return Player(policy, state, seed=seed)
+    existing = [pods for pods in (cluster.bound, cluster.nominated) if pods is not None]
+    used = {policy.for_scheduler(name) for name in pods_by_scheduler([*parts, *existing])}
+    return Player(used.pop(), state, seed=seed) if len(used) == 1 else RoutedPlacer(policy, state, seed=seed)
 
 
 def _decides_by_room(policy: Policy, objects: ApiObjects) -> bool:
@@ -209,7 +229,7 @@ def _spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSche
         kind="DaemonSet",
         request=schema.vector({PODS: 1, **amounts}),
         namespace=part.namespace,
-        labels={**part.labels, WORKLOAD: part.name},
+        labels={**part.pod_labels(), WORKLOAD: part.name},
         tolerations=tuple(toleration_of(text) for text in part.tolerations),
         priority=part.priority,
         spec=part.pod_spec(),

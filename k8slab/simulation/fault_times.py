@@ -15,6 +15,7 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.errors import UnknownName
+from k8slab.limits import FAULTS
 
 Floats = npt.NDArray[np.float64]
 
@@ -126,6 +127,7 @@ def renewals(
 
     As many rounds of draws as the one that fails most often fails; what starts at `until_ns` or later is left out.
     """
+    FAULTS.check(count * (until_ns / max(between.mean_ns + lasting.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
     now = np.zeros(count, dtype=np.int64)
     running = np.arange(count)
@@ -144,6 +146,7 @@ def renewals(
 
 def arrivals(rate_per_ns: float, until_ns: int, rng: np.random.Generator) -> Ints:
     """int64[A], ascending: the instants of a Poisson process from 0 until `until_ns`."""
+    FAULTS.check(rate_per_ns * until_ns, "expected faults in the run")
     count = int(rng.poisson(rate_per_ns * until_ns))
     return np.sort(rng.integers(0, until_ns, count)) if count else np.zeros(0, dtype=np.int64)
 

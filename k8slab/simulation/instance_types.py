@@ -15,6 +15,7 @@ from k8slab.domain.columns import Codes, Ints, Taints
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema, is_known
 from k8slab.errors import InputError
+from k8slab.limits import NODES
 from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Span, as_distribution
 from k8slab.units import Quantity, amount, duration_ns, format_amount
 
@@ -125,6 +126,7 @@ class NodeGroup:
                     f"{self}: initial={self.initial} is not within min_size={self.min_size} and "
                     f"max_size={self.max_size}"
                 )
+        NODES.check(self.max_size if self.all_or_nothing else self.first_size, str(self))
         limit = self.instance_type.limit
         if limit is not None and self.min_size > limit:
             raise InputError(f"{self}: min_size={self.min_size} is above the limit of {self.instance_type}, {limit}")
@@ -201,6 +203,7 @@ def check_groups(groups: Sequence[NodeGroup]) -> None:
         names.append(group.name)
         if names.count(group.name) > 1:
             raise InputError(f"two node groups are named {group.name!r}; wanted a name of its own for each")
+        NODES.check(sum(least.values()) + group.first_size, "all node groups together")
         kind = group.instance_type
         least[kind.name] = least.get(kind.name, 0) + group.first_size
         if kind.limit is not None and least[kind.name] > kind.limit:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -9,9 +10,11 @@ from typing import Any, Final
 from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
+from k8slab.domain.moving import SCHEDULER_NAME
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
+from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
 from k8slab.simulation.arrivals import ArrivalProcess
 from k8slab.simulation.distributions import Distribution, Span, as_distribution
 from k8slab.simulation.usage import Load, Usage
@@ -57,7 +60,7 @@ class _Template:
     startup     : how long until a container is ready after its start
     usage       : what a pod uses of its request
     spec        : what else says where it may run, in a manifest's words: nodeSelector, affinity,
-                  topologySpreadConstraints; and preemptionPolicy
+                  topologySpreadConstraints; preemptionPolicy and schedulerName
 
     Raises InputError that names the workload, the key and the value.
     """
@@ -88,13 +91,21 @@ class _Template:
         self._check_tolerations()
         self._whole("priority", self.priority, -(2**31))
         duration_ns(self.startup, f"{self}: startup")
+        if not isinstance(self.spec.get("schedulerName", ""), str):
+            raise InputError(f"{self}: spec.schedulerName must be text")
         self.pod_spec()
+
+    def pod_labels(self) -> dict[str, str]:
+        """Return the labels of the pods, including the one that carries spec.schedulerName."""
+        scheduler = self.spec.get("schedulerName")
+        return {**self.labels, **({SCHEDULER_NAME: scheduler} if scheduler else {})}
 
     def pod_spec(self) -> PodSpec:
         """What a scheduler reads of `spec`, and what it assumes of requests that are missing."""
         metadata = {"name": self.name, "namespace": self.namespace, "labels": dict(self.labels)}
+        spec = {key: value for key, value in self.spec.items() if key != "schedulerName"}
         try:
-            return template_spec(type(self).__name__, metadata, self.spec, self.requests)
+            return template_spec(type(self).__name__, metadata, spec, self.requests)
         except UnknownName as error:
             raise InputError(f"{self}: spec: {error}") from error
 
@@ -204,6 +215,17 @@ class DaemonSet(_Template):
 
 
 Part = Workload | PodStream | Deployment | StatefulSet | Job | DaemonSet
+
+
+def pods_by_scheduler(parts: Sequence[Part]) -> Counter[str]:
+    """Count the initial pods, and the pod shapes of streams, by schedulerName. DaemonSets place their own pods."""
+    counts: Counter[str] = Counter()
+    for part in parts:
+        if isinstance(part, Workload | PodStream):
+            counts.update(count_schedulers(part if isinstance(part, Workload) else part.pods))
+        elif not isinstance(part, DaemonSet):
+            counts[part.pod_labels().get(SCHEDULER_NAME, DEFAULT_NAME)] += initial_pods(part, nodes=0)
+    return counts
 
 
 def initial_pods(part: Part, nodes: int) -> int:

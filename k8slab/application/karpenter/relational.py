@@ -55,7 +55,7 @@ class RelationalTrials:
     ) -> None:  # fmt: skip
         # Descriptions and room are looked at by option: a new node has many.
         kept = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, NodeResourcesFit)))
-        self._policy = replace(policy, filters=kept)
+        self._policy = replace(policy.profiles[0], filters=kept)
         self._state = state
         self._provider = provider
         self._offerings = offerings
