@@ -118,7 +118,7 @@ def test_files_are_found_beside_the_scenario(tmp_path):
         ("[cluster]\nnodes = 4\nzones = 2\n", "", "no [cluster]; wanted one with nodes = 100"),
         ("[[job]]", "[job]", "job is no list of tables; wanted [[job]]"),
         ('durations = "2m"', 'durations = "-2m"', "[[job]] 'train': Fixed, value: '-2m' is negative"),
-        ("[cluster]", "[cluster", "scenario.toml: it isn't TOML: "),
+        ("[cluster]", "[cluster", "scenario.toml: not TOML: "),
         ('requests = { cpu = 1, memory = "1Gi" }', "", "[[job]] 'train': requests is missing"),
         ("requests = { cpu = 1,", "requests = { cpu = -1,", "Job 'train': requests, cpu=-1 is negative"),
         ("requests = { cpu = 1,", "requests = { cpus = 1,", "unknown resource 'cpus'; did you mean 'cpu'?"),
@@ -333,7 +333,7 @@ def test_an_autoscaler_that_never_reaches_its_target_says_so(tmp_path):
 def test_a_scenario_without_anything_to_run(tmp_path):
     with pytest.raises(InputError, match="nothing to run"):
         load_scenario(written(tmp_path, "[cluster]\nnodes = 2\n"))
-    with pytest.raises(InputError, match=r"cannot read the scenario .*No such file"):
+    with pytest.raises(InputError, match=r"cannot read the scenario .*no such file"):
         load_scenario(tmp_path / "missing.toml")
 
 

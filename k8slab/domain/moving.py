@@ -17,5 +17,7 @@ DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
 # "Guaranteed" on a pod of that quality of service; that of others follows from what they request.
 QOS: Final = "k8slab.io/qos"
 GUARANTEED: Final = "Guaranteed"
+# A pod's spec.schedulerName, unless that is "default-scheduler".
+SCHEDULER_NAME: Final = "k8slab.io/scheduler-name"
 # What is told of pods in this way: one that has nothing else has no labels in its cluster.
-TOLD_OF_PODS: Final = frozenset({SAFE_TO_EVICT, LOCAL_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS})
+TOLD_OF_PODS: Final = frozenset({SAFE_TO_EVICT, LOCAL_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS, SCHEDULER_NAME})

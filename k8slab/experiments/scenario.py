@@ -23,7 +23,7 @@ from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.limits import PODS
 from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
-from k8slab.policies import gpu_policy_names, policy, policy_names
+from k8slab.policies import Policy, as_policy, is_policy_file, policy
 from k8slab.simulation.arrivals import ARRIVALS, Replay
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.hpa_manifest import autoscaler_arguments
@@ -90,13 +90,13 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
     reader = _Reader(source, Path() if folder is None else folder)
     settings = {**table, **{key: value for key, value in overrides.items() if value is not None}}
     reader.known_keys(settings, TOP, source)
+    # A path in the scenario is relative to the scenario; an override is relative to the working directory.
+    base = reader.folder if overrides.get("policy") is None else Path()
+    chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base)
     cluster = reader.cluster(settings)
     parts = reader.parts(settings, cluster)
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; wanted at least one trace, stream, {', '.join(WORKLOADS)}")
-    name = settings.get("policy", "kube-default")
-    if not isinstance(name, str) or name not in (*policy_names(), *gpu_policy_names()):
-        reader.fail("policy", UnknownName("policy", name, (*policy_names(), *gpu_policy_names())))
     until = settings.get("until", "1d")
     reader.checked("until", duration_ns, until, "", least_ns=1)
     faults = reader.named(settings, "fault", FAULTS)
@@ -111,7 +111,7 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
         faults=faults,
         health=health_of(reader, settings, cluster, parts),
         store=reader.build(Store, settings["store"], "[store]") if "store" in settings else None,
-        policy=policy(name),
+        policy=chosen,
         namespaces=namespaces,
         priority_classes=classes,
         seed=settings.get("seed", 0),
@@ -390,6 +390,12 @@ class _Reader:
 
     def fail(self, where: str, error: Exception) -> Never:
         raise InputError(f"{self.source}{', ' + where if where else ''}: {error}") from error
+
+
+def _policy(given: Any, folder: Path) -> Policy:
+    if isinstance(given, Policy | Path):
+        return as_policy(given)
+    return as_policy(folder / given) if isinstance(given, str) and is_policy_file(given, folder) else policy(str(given))
 
 
 def _is_required(one: Any) -> bool:
