@@ -296,7 +296,7 @@ def test_a_reader_that_leaves_early_is_no_error_and_a_warning_one_line_without_s
     command.stdout.close()
     assert command.stderr is not None
     said = command.stderr.read()
-    assert said.startswith("warning: pods.csv: passed over column team")
+    assert said.startswith("warning: pods.csv: skipped 1 column: team")
     assert "UserWarning" not in said
     assert "Traceback" not in said
     assert command.wait() == 0

@@ -206,7 +206,7 @@ def folder(tmp_path):
         ("pod_list_default", "V100M16|T4", "V100M16|T5",
          r"default\.csv, line 3 \(pod 'p-1'\): gpu_spec is 'V100M16\|T5', but no node has the model 'T5'"),
         ("pod_list_default", "2,1000", "2,500",
-         r"3 \(pod 'p-1'\): gpu_milli is 500; wanted 1000: who asks several GPUs takes them whole"),
+         r"3 \(pod 'p-1'\): gpu_milli is 500; wanted 1000: a pod with several GPUs takes them whole"),
         ("pod_list_default", "1,460", "1,1460", r"2 \(pod 'p-0'\): gpu_milli is 1460; wanted milli of each GPU, 1000"),
         ("pod_list_default", "1,460", "1,0", r"2 \(pod 'p-0'\): num_gpu is 1; wanted 0, or milli of each GPU"),
         ("pod_list_default", "num_gpu", "gpus", r"default\.csv: no column 'num_gpu'; the nearest is"),

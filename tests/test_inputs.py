@@ -252,10 +252,10 @@ NODES = {"node": ["a", "b", "c"], "cpu_milli": [1000, 2000, 3000], "memory_bytes
         ({"memory_bytes": [1, 2, 10**30]}, "row 2 (node 'c'): memory_bytes is 1000"),
         ({"memory_bytes": [1, float("inf"), 2]}, "row 1 (node 'b'): memory_bytes is inf; wanted a whole number"),
         ({"pods": [1, 2, "many"]}, "row 2 (node 'c'): pods is 'many'; wanted a whole number, 0 or more"),
-        ({"node": ["a", "b", "a"]}, "row 2: node 'a' stands already in row 0; every node needs a name of its own"),
+        ({"node": ["a", "b", "a"]}, "row 2: node 'a' already appears in row 0. Give each node its own name"),
         ({"node": ["a", None, "c"]}, "row 1: node is missing; wanted a name"),
         ({"node": ["a", "", "c"]}, "row 1: node is ''; wanted a name"),
-        ({"state": ["ready", "Ready", None]}, "row 1 (node 'b'): state is 'Ready'; wanted one of ready, not_ready"),
+        ({"state": ["ready", "Redy", None]}, "row 1 (node 'b'): state is 'Redy'; wanted one of ready, not_ready"),
         ({"taints": ["", "a=b:NoSchedul", ""]}, "row 1 (node 'b'): taints is 'a=b:NoSchedul'; wanted key=value:Effect"),
         ({"foreign:fpga": [1, 2, 3]}, "column 'foreign:fpga' names no resource"),
         ({"cpu": ["1", "2", "3"]}, "it has both 'cpu_milli' and 'cpu'; wanted one of them"),
@@ -301,10 +301,10 @@ def test_a_bad_workload_frame_says_where_and_what(change, message):
 
 def test_a_missing_column_is_named_with_what_was_found_and_the_nearest():
     with pytest.raises(InputError) as caught:
-        Cluster.from_frame({"node": ["a"], "cpu_milli": [1], "memory_mib": [1]})
+        Cluster.from_frame({"node": ["a"], "cpu_milli": [1], "memory_max": [1]})
     assert str(caught.value) == (
-        "a frame: no column 'memory_bytes' (nor 'memory', which may hold quantities); the nearest is 'memory_mib'. "
-        "Found: cpu_milli, memory_mib, node"
+        "a frame: no column 'memory_bytes' (nor 'memory', which may hold quantities); the nearest is 'memory_max'. "
+        "Found: cpu_milli, memory_max, node"
     )
     with pytest.raises(InputError, match=r"no column 'pod'\. Found: cpu"):
         Workload.from_frame({"cpu": [1]})
@@ -322,12 +322,12 @@ def test_an_empty_frame_is_refused():
 
 def test_a_column_that_stands_twice_is_refused():
     frame = pd.DataFrame([["a", 1, 2, 3]], columns=["node", "cpu_milli", "memory_bytes", "memory_bytes"])
-    with pytest.raises(InputError, match="column 'memory_bytes' stands twice"):
+    with pytest.raises(InputError, match="column 'memory_bytes' appears twice"):
         Cluster.from_frame(frame)
 
 
 def test_columns_that_mean_nothing_are_passed_over_aloud():
-    with pytest.warns(UserWarning, match=r"passed over columns rack, owner .*label:KEY"):
+    with pytest.warns(UserWarning, match=r"skipped 2 columns: rack, owner.*label:KEY"):
         cluster = Cluster.from_frame({**NODES, "rack": [1, 2, 3], "owner": ["x", "y", "z"]})
     assert list(cluster.labels) == []
 
@@ -485,7 +485,7 @@ def test_frames_have_the_documented_columns():
 def test_a_bad_line_of_a_csv_is_named_by_file_and_line(tmp_path):
     path = tmp_path / "pods.csv"
     path.write_text("pod,cpu_milli,memory_bytes\na,1,1\n\nb,2,-2\n")
-    with pytest.raises(InputError, match=r"pods\.csv, line 3: pod is missing"):
+    with pytest.raises(InputError, match=r"pods\.csv, line 4 \(pod 'b'\): memory_bytes is -2"):
         Workload.load(path)
     path.write_text("pod,cpu_milli,memory_bytes\na,1,1\nb,2,-2\n\n")
     with pytest.raises(InputError, match=r"pods\.csv, line 3 \(pod 'b'\): memory_bytes is -2"):
@@ -498,10 +498,10 @@ def test_a_bad_line_of_a_csv_is_named_by_file_and_line(tmp_path):
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"", "No columns to parse"),
+        (b"", "the file is empty"),
         (b"pod,cpu_milli,memory_bytes\n", "it has no rows"),
         (b"pod,cpu_milli,memory_bytes\na,1,1\nb,1,1,1,1\n", "line 3"),
-        (b"\xff\xfe\x00", "decode"),
+        (b"\xff\xfe\x00", "not UTF-16 text"),
     ],
 )
 def test_a_file_that_is_no_table_is_refused(tmp_path, content, message):
@@ -535,7 +535,7 @@ def test_what_is_not_there_or_not_writable_is_said(tmp_path):
 
 def test_parquet_without_pyarrow_names_the_extra(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "pyarrow", None)
-    with pytest.raises(InputError, match=r"needs pyarrow: pip install 'k8slab\[parquet\]'"):
+    with pytest.raises(InputError, match=r"needs pyarrow.*pip install.*pyarrow"):
         Workload.synthetic(2).save(tmp_path / "pods.parquet")
 
 

@@ -81,7 +81,7 @@ def test_what_is_saved_is_there_to_be_edited(tmp_path):
         ("a,4,16Gi,,,,,,", r"line 2: instance type 'a' has no price_per_hour; wanted a number, 0 or more"),
         ("a,4,16Gi,-1,,,,,", r"line 2: instance type 'a': price_per_hour=-1.0; wanted a number, 0 or more"),
         ("a,4,16Gi,cheap,,,,,", r"line 2: instance type 'a', price_per_hour: 'cheap' can't be read"),
-        ("a,4,16Gib,1,,,,,", r"line 2: .*memory: '16Gib' is no quantity"),
+        ("a,4,16Gx,1,,,,,", r"line 2, column memory: '16Gx' is no quantity"),
         ("a,4,16Gi,nan,,,,,", r"price_per_hour=nan; wanted a number"),
         ("a,,16Gi,1,,,,,", r"line 2: instance type 'a': no cpu"),
         ("a,4,16Gi,1,soon,,,,", r"line 2: .*'soon'"),
@@ -107,7 +107,7 @@ def test_a_bad_row_is_told_with_its_line(tmp_path, text, message):
         (TABLE + "resources = {cpu = 1, memory = 1}", r"\[\[instance_type\]\] 'a': no price_per_hour"),
         (TABLE + "price = 1", r"unknown key 'price'; did you mean 'price_per_hour'"),
         ("[[instances]]\nname = 1", r"unknown key 'instances'; did you mean 'instance_type'"),
-        ("x =", r"it isn't TOML"),
+        ("x =", r"not TOML"),
         (
             TABLE + 'price_per_hour = 1\nresources = {cpu = 1, memory = 1}\nboot = {kind = "slow"}',
             r"boot: kind='slow'; wanted one of fixed",
@@ -134,9 +134,9 @@ def test_columns_and_files_that_are_none(tmp_path):
     file.write_text("instance_type,cpu,memory\n")
     with pytest.raises(InputError, match="no column price_per_hour"):
         InstanceCatalogue.load(file)
-    with pytest.raises(InputError, match="No such file"):
+    with pytest.raises(InputError, match="no such file"):
         InstanceCatalogue.load(tmp_path / "none.csv")
-    with pytest.raises(InputError, match=r"wanted a \.csv or \.toml"):
+    with pytest.raises(InputError, match=r"wanted a name that ends in \.csv"):
         InstanceCatalogue.load(__file__)
 
 
@@ -173,7 +173,7 @@ def test_a_group_that_cannot_be(given, message):
         (lambda: InstanceCatalogue(["small"]), InputError, "types holds 'small'; wanted a list of InstanceTypes"),
         (lambda: InstanceCatalogue.load(None), InputError, "cannot read the catalogue None: wanted a file's name"),
         (lambda: InstanceCatalogue([SMALL]).save("/no/such/folder/types.csv"), OutputError,
-         "cannot write the catalogue '/no/such/folder/types.csv': No such file or directory"),
+         "cannot write the catalogue to '/no/such/folder/types.csv': No such file or directory"),
     ],
 )  # fmt: skip
 def test_types_and_catalogues_that_cannot_be(make, error, message):

@@ -118,11 +118,11 @@ def test_files_can_be_named(folder, monkeypatch):
     [
         ("12000,", "-12000,", r"default\.csv, line 3 \(pod 'p-1'\): cpu_milli is -12000; wanted a whole number"),
         ("2,1000", "2,1001", r"line 3 \(pod 'p-1'\): gpu_milli is 1001; wanted milli of each GPU, 1000 or less"),
-        ("16384", "9007199254740", r"line 3 \(pod 'p-1'\): memory_mib is 9007199254740; wanted MiB that make less"),
-        ("p-1", "p-0", r"line 3: pod 'p-0' stands already in line 2"),
+        ("16384", "9007199254740", r"line 3, column memory_mib: '9007199254740Mi' is beyond int64"),
+        ("p-1", "p-0", r"line 3: pod 'p-0' already appears in line 2"),
         ("num_gpu", "gpus", r"default\.csv: no column 'num_gpu'; the nearest is 'gpus'\. Found: "),
         ("p-1", "", r"line 3: name is missing; wanted a name"),
-        ("12288", "12288Mi", r"line 2 \(pod 'p-0'\): memory_mib is '12288Mi'; wanted a whole number"),
+        ("12288", "12288x", r"line 2, column memory_mib: '12288x' is no quantity"),
     ],
 )
 def test_a_bad_cell_is_named_by_file_line_and_column(folder, old, new, message):

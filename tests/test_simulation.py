@@ -351,7 +351,8 @@ def test_swf_and_openb_are_readable_with_their_times(tmp_path):
     lines = ("; a header", f" 1 10 5 60 20 -1 1024 20 -1 -1 1 7 {fields}", f" 2 12.5 0 0 1 -1 -1 1 -1 -1 0 7 {fields}",
              f" 3 40 0 9 1 -1 -1 1 -1 2048 1 8 {fields}")  # fmt: skip
     log.write_text("\n".join(lines))
-    jobs = datasets.swf(log, cores_per_pod=16)
+    with pytest.warns(UserWarning, match="skipped 1 job without run time"):
+        jobs = datasets.swf(log, cores_per_pod=16)
     assert list(jobs.names) == ["job-1-0", "job-1-1", "job-3-0"]
     assert jobs.requests.tolist() == [[16000, 16 * 2**20, 1], [4000, 4 * 2**20, 1], [1000, 2 * 2**20, 1]]
     assert (jobs.arrival_ns // SECOND_NS).tolist() == [0, 0, 30]
@@ -379,6 +380,7 @@ def test_a_job_of_a_log_that_was_interrupted_comes_once(tmp_path):
 
 
 @pytest.mark.skipif(not TRACES.is_dir(), reason="the published logs aren't here")
+@pytest.mark.filterwarnings("ignore:.*jobs without run time")
 def test_the_published_logs_are_read():
     from k8slab import datasets
 

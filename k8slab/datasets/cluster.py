@@ -11,6 +11,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets import _parts
+from k8slab.datasets.tables import headings
+from k8slab.datasets.tables.frames import cluster_frame, read_cluster
+from k8slab.datasets.tables.reader import FrameReader
+from k8slab.datasets.tables.storage import load_cluster, save_cluster
+from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import taints_text
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
@@ -20,6 +25,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
+from k8slab.files.text import TextSource
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -170,19 +176,27 @@ class Cluster:
         >>> Cluster.from_frame({"node": ["a", "b"], "cpu": [16, "7500m"], "memory": ["64Gi", "30Gi"]})
         Cluster(2 nodes, 23.5 cores, 94 GiB)
         """
-        from k8slab.datasets.frames import read_cluster
-
-        return read_cluster(frame, source)
+        return read_cluster(Cluster, FrameReader(Table(frame, headings.NODES, source)))
 
     @classmethod
-    def load(cls, path: str | PathLike[str]) -> Cluster:
-        """A cluster from a .csv (also .csv.gz) or .parquet file with the columns of `from_frame`.
+    def load(cls, path: TextSource) -> Cluster:
+        """Read a cluster from a CSV or Parquet table with the columns of `from_frame`.
 
-        What `save` wrote beside it (nodes.bound.csv, nodes.nominated.csv, nodes.csv.objects.json) comes along.
+        The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
+        docs/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
+
+        Parameters
+        ----------
+        path : str, path or open file
+            The table, which may be compressed with gzip. "-" is standard input.
+            The files that `save` wrote next to it are read too.
+
+        Raises
+        ------
+        InputError
+            If a cell is unreadable or ambiguous, or a saved cluster is incomplete.
         """
-        from k8slab.datasets.frame_files import load_cluster
-
-        return load_cluster(path)
+        return load_cluster(Cluster, Workload, path)
 
     @classmethod
     def from_kubernetes(cls, source: str | PathLike[str] | Mapping[str, Any] | Any) -> Cluster:
@@ -351,18 +365,20 @@ class Cluster:
 
         Amounts are int64; zone, state, taints, images (JSON) and labels categories, missing where there is none.
         """
-        from k8slab.datasets.frames import cluster_frame
-
         return cluster_frame(self)
 
     def save(self, path: str | PathLike[str]) -> None:
-        """Writes .csv (also .csv.gz) or .parquet, which `load` reads back to the same content_hash.
+        """Write the cluster, so that `load` returns the same `content_hash`.
 
-        Bound pods, nominated pods and API objects go to files beside it: nodes.csv and nodes.bound.csv,
-        nodes.nominated.csv, nodes.csv.objects.json.
+        If writing fails, the previous content stays complete. A CSV file has the columns of `to_frame` and a last
+        column of row numbers, by which `load` detects truncation.
+
+        Parameters
+        ----------
+        path : str or path
+            A name that ends in .csv, .csv.gz or .parquet. Next to nodes.csv, pods and API objects are written to
+            nodes.bound.csv, nodes.nominated.csv and nodes.csv.objects.json.
         """
-        from k8slab.datasets.frame_files import save_cluster
-
         save_cluster(self, path)
 
     def content_hash(self) -> str:

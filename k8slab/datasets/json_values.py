@@ -9,6 +9,8 @@ from functools import lru_cache
 from types import UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
+from k8slab.files.documents import parse_json
+
 T = TypeVar("T")
 
 
@@ -29,7 +31,12 @@ def from_json(kind: Any, text: str) -> Any:
     >>> from_json(PodSpec, '{"gates":["quota"]}').gates
     ('quota',)
     """
-    return _value(kind, json.loads(text))
+    return from_parsed_json(kind, parse_json(text, "the value"))
+
+
+def from_parsed_json(kind: Any, document: Any) -> Any:
+    """Convert a parsed JSON document as `from_json` does."""
+    return _value(kind, document)
 
 
 def _plain(value: object) -> Any:
@@ -74,7 +81,7 @@ def _dataclass(kind: Any, found: Any) -> Any:
 
 def _checked(kind: type[T], found: Any) -> T:
     if type(found) is not kind:  # a bool is no int here
-        raise ValueError(f"{found!r} is no {kind.__name__}")
+        raise ValueError(f"found a value of type {type(found).__name__}; wanted {kind.__name__}")
     return found
 
 

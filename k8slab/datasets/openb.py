@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 import csv
+from dataclasses import replace
 from importlib import resources
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
 from k8slab.datasets import _parts
 from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.tables.files import read_table
+from k8slab.datasets.tables.frames import read_cluster, read_workload
+from k8slab.datasets.tables.headings import GPU_MODEL, GPU_SPEC, OPENB_NODES, OPENB_PODS, QOS
+from k8slab.datasets.tables.openb_columns import PODS_PER_NODE
+from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.workload import Workload
-from k8slab.domain.columns import NEVER, Codes, Ints, Names
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.resources import GPU, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 
-if TYPE_CHECKING:
-    from k8slab.datasets.frame_reader import FrameReader
-
-GPU_MODEL: Final = "gpu-model"
-GPU_SPEC: Final = "gpu-spec"
-QOS: Final = "qos"
-# The trace doesn't limit pods a node; neither does this number: no node has cores for so many.
-PODS_PER_NODE: Final = 250
 ARRIVAL_SEED: Final = 2023
 
 OPENB_CARD: Final = """\
@@ -92,7 +89,7 @@ def _embedded_workload() -> Workload:
     table = _table("openb_pod_shapes.csv")
     shape = _shuffled(table)
     numbers = _numbers(table, "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")
-    return _workload(Names(prefix="pod-", count=len(shape)), numbers[shape], {}, "openb, embedded shapes")
+    return _workload(Names(prefix="pod-", count=len(shape)), numbers[shape], "openb, embedded shapes")
 
 
 def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cluster:
@@ -108,12 +105,12 @@ def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cl
     )
 
 
-def _workload(names: Names, numbers: Ints, labels: dict[str, Codes[str]], source: str) -> Workload:
+def _workload(names: Names, numbers: Ints, source: str) -> Workload:
     """numbers : int64[P, 4] milli-CPU, MiB, GPUs, milli of each GPU"""
     cpu, mib, gpus, milli = numbers.T
     requests = np.stack([cpu, mib * 2**20, np.ones(len(names), dtype=np.int64), gpus * milli], axis=1)
     return Workload.of(
-        names, _parts.sealed(requests), ResourceSchema.of([GPU]), labels=labels, source=f"{source}\n{OPENB_CARD}"
+        names, _parts.sealed(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}"
     )
 
 
@@ -150,59 +147,16 @@ def _file(folder: Path, prefix: str, name: str, suffix: str, what: str) -> Path:
 
 
 def _read_nodes(file: Path) -> Cluster:
-    reader = _reader(file, "node", "sn")
-    names = reader.names()
-    numbers = np.stack([reader.amounts(column) for column in ("cpu_milli", "memory_mib", "gpu")], axis=1)
-    _check_mib(reader, numbers[:, 1])
-    return _cluster(names, numbers, reader.texts("model"), f"openb, {file.name}")
+    reader = FrameReader(read_table(file, OPENB_NODES, "an openb node list"))
+    if GPU not in reader:
+        raise InputError(f"{file.name}: no column 'gpu'; an openb node list has sn, cpu_milli, memory_mib, gpu, model")
+    return replace(read_cluster(Cluster, reader), source=f"openb, {file.name}\n{OPENB_CARD}")
 
 
 def _read_pods(file: Path) -> Workload:
-    reader = _reader(file, "pod", "name")
-    names = reader.names()
-    columns = ("cpu_milli", "memory_mib", "num_gpu", "gpu_milli")
-    numbers = np.stack([reader.amounts(column) for column in columns], axis=1)
-    _check_mib(reader, numbers[:, 1])
-    _check(reader, "gpu_milli", numbers[:, 3], 1000, "milli of each GPU, 1000 or less")
-    _check(reader, "num_gpu", numbers[:, 2], 2**20, "a number of GPUs")
-    gpus, milli = numbers[:, 2], numbers[:, 3]
-    shared = np.where(gpus > 1, milli, 1000) < 1000
-    _check(reader, "gpu_milli", np.where(shared, milli, 0), 0, "1000: who asks several GPUs takes them whole")
-    _check(reader, "num_gpu", np.where(milli == 0, gpus, 0), 0, "0, or milli of each GPU in gpu_milli")
-    optional = {GPU_SPEC: "gpu_spec", QOS: "qos"}
-    labels = {key: reader.texts(column) for key, column in optional.items() if column in reader}
-    return _timed(_workload(names, numbers, labels, f"openb, {file.name}"), reader)
+    reader = FrameReader(read_table(file, OPENB_PODS, "an openb pod list"))
+    reader.ignore("pod_phase")  # the published study places the pods of every phase
+    return replace(read_workload(Workload, reader), source=f"openb, {file.name}\n{OPENB_CARD}")
 
 
-def _timed(workload: Workload, reader: FrameReader) -> Workload:
-    """With the trace's seconds, where the file has them: created, and from scheduled (if ever) to deleted."""
-    if not all(column in reader for column in ("creation_time", "deletion_time")):
-        return workload
-    created, deleted = (reader.amounts(column) * SECOND_NS for column in ("creation_time", "deletion_time"))
-    began = created
-    if "scheduled_time" in reader:
-        scheduled = reader.spans_of_seconds("scheduled_time")
-        began = np.where(scheduled == NEVER, created, scheduled)
-    late = np.where(created > deleted, created // SECOND_NS, 0)
-    _check(reader, "creation_time", late, 0, "no later than deletion_time")
-    return workload.with_times(created, np.maximum(deleted - began, 0))
-
-
-def _reader(file: Path, what: str, key: str) -> FrameReader:
-    from k8slab.datasets.frame_files import read_table
-    from k8slab.datasets.frame_reader import FrameReader
-
-    return FrameReader(read_table(file, f"openb {what} list"), what, file.name, key=key, lines=True)
-
-
-def _check_mib(reader: FrameReader, mib: Ints) -> None:
-    _check(reader, "memory_mib", mib, 2**33 - 1, "MiB that make less than 2^53 bytes")
-
-
-def _check(reader: FrameReader, column: str, values: Ints, most: int, wanted: str) -> None:
-    if (values > most).any():
-        row = int(np.argmax(values > most))
-        reader.fail(row, column, int(values[row]), wanted)
-
-
-__all__ = ["OPENB_CARD", "openb"]
+__all__ = ["GPU_MODEL", "GPU_SPEC", "OPENB_CARD", "QOS", "openb"]

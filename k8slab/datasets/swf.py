@@ -6,20 +6,24 @@ what isn't known; lines that begin with ";" are the header.
 
 from __future__ import annotations
 
-import gzip
+import io
 import zipfile
+import zlib
 from os import PathLike
 from pathlib import Path
 from typing import Final
 
 import numpy as np
 
+from k8slab import limits
 from k8slab.datasets import _parts
 from k8slab.datasets.workload import Workload, checked_count
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
-from k8slab.units import Quantity, memory_bytes
+from k8slab.files.text import decode, expansion_limit, read_bytes, read_limited
+from k8slab.units import Quantity, counted, memory_bytes
 
 FIELDS: Final = 18
 _NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _ASKED_CPUS, _ASKED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
@@ -33,17 +37,22 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
     memory_per_core : for jobs whose memory the log doesn't know
 
     A job's pods come when it was submitted and run as long as it ran, of one core a
-    processor; those that never ran are left out. The user is the namespace, "job" a label.
+    processor; those that never ran are left out with a notice. The user is the namespace, "job" a label.
     Raises InputError with file and line for what is no such log.
     """
     cores = checked_count("cores_per_pod", cores_per_pod)
     file = Path(path)
-    jobs = _without_parts(_read(file))
-    jobs = jobs[(jobs[:, _RUN] > 0) & (_processors(jobs) > 0)]
+    logged = _without_parts(_read(file))
+    jobs = logged[(logged[:, _RUN] > 0) & (_processors(logged) > 0)]
     if not len(jobs):
         raise InputError(f"{file.name}: no job in it that ran")
     processors = _processors(jobs)
     pods = -(-processors // cores)
+    limits.PODS.check(pods.sum(dtype=np.float64), file.name)
+    skipped = len(logged) - len(jobs)
+    message = f"{file.name}: skipped {counted(skipped, 'job')} without run time or processors"
+    notices = [Notice("skipped-rows", message, skipped)] if skipped else []
+    emit_warnings(notices)
     job = np.repeat(np.arange(len(jobs)), pods)
     nth = np.arange(len(job)) - np.repeat(np.cumsum(pods) - pods, pods)
     width = np.minimum(cores, processors[job] - nth * cores)
@@ -59,6 +68,7 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
         source=f"{file.name}, Standard Workload Format",
         arrival_ns=submitted[job] * SECOND_NS,
         duration_ns=jobs[job, _RUN] * SECOND_NS,
+        notices=notices,
     )
 
 
@@ -86,6 +96,8 @@ def _read(file: Path) -> Ints:
             raise InputError(f"{file.name}, line {number}: {line.strip()[:80]!r} isn't all numbers") from None
         if len(row) != FIELDS:
             raise InputError(f"{file.name}, line {number}: {len(row)} fields; wanted {FIELDS}")
+        if max(row) >= 2**63 or min(row) < -(2**63) or max(row[_SUBMIT], row[_RUN]) >= 2**33:
+            raise InputError(f"{file.name}, line {number}: a number is too large; times are in seconds")
         rows.append(row)
     if not rows:
         raise InputError(f"{file.name}: no job in it; wanted lines of {FIELDS} numbers")
@@ -93,11 +105,13 @@ def _read(file: Path) -> Ints:
 
 
 def _text(file: Path) -> str:
-    try:
-        if file.suffix == ".zip":
-            with zipfile.ZipFile(file) as archive:
-                return archive.read(archive.namelist()[0]).decode("utf-8", errors="replace")
-        data = file.read_bytes()
-        return (gzip.decompress(data) if file.suffix == ".gz" else data).decode("utf-8", errors="replace")
-    except (OSError, zipfile.BadZipFile, EOFError) as error:
-        raise InputError(f"cannot read {str(file)!r}: {getattr(error, 'strerror', None) or error}") from error
+    content = read_bytes(file, "a log")
+    if file.suffix == ".zip":
+        try:
+            with zipfile.ZipFile(io.BytesIO(content)) as archive:
+                names = archive.namelist()
+                with archive.open(next((name for name in names if name.endswith(".swf")), names[0])) as stream:
+                    content = read_limited(stream, file.name, expansion_limit(len(content)))
+        except (OSError, EOFError, IndexError, RuntimeError, zipfile.BadZipFile, zlib.error) as error:
+            raise InputError(f"cannot read {str(file)!r}: the zip file is empty, encrypted or damaged") from error
+    return decode(content, file.name, errors="replace")  # comments may be in any encoding

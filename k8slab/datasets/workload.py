@@ -11,12 +11,18 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets import _parts
+from k8slab.datasets.tables import headings
+from k8slab.datasets.tables.files import read_table, save_table
+from k8slab.datasets.tables.frames import read_workload, workload_frame
+from k8slab.datasets.tables.reader import FrameReader
+from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import tolerations_text
 from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Ints, Names, PodColumns, Tolerations
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
+from k8slab.files.text import TextSource
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -178,16 +184,26 @@ class Workload:
         >>> Workload.from_frame({"pod": ["web", "db"], "cpu": ["500m", 2], "memory": ["1Gi", "8Gi"]})
         Workload(2 pods, 2 distinct requests, 2.5 cores, 9 GiB)
         """
-        from k8slab.datasets.frames import read_workload
-
-        return read_workload(frame, source)
+        return read_workload(Workload, FrameReader(Table(frame, headings.PODS, source)))
 
     @classmethod
-    def load(cls, path: str | PathLike[str]) -> Workload:
-        """A workload from a .csv (also .csv.gz) or .parquet file with the columns of `from_frame`."""
-        from k8slab.datasets.frame_files import load_workload
+    def load(cls, path: TextSource) -> Workload:
+        """Read a workload from a CSV or Parquet table with the columns of `from_frame`.
 
-        return load_workload(path)
+        The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
+        docs/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
+
+        Parameters
+        ----------
+        path : str, path or open file
+            The table, which may be compressed with gzip. "-" is standard input.
+
+        Raises
+        ------
+        InputError
+            If a cell is unreadable or ambiguous, or a saved workload is incomplete.
+        """
+        return read_workload(Workload, FrameReader(read_table(path, headings.PODS, "a workload")))
 
     @classmethod
     def from_kubernetes(
@@ -357,15 +373,20 @@ class Workload:
         Amounts are int64, priority int32, namespace, tolerations and labels categories, missing where there is none;
         spec is JSON.
         """
-        from k8slab.datasets.frames import workload_frame
-
         return workload_frame(self)
 
     def save(self, path: str | PathLike[str]) -> None:
-        """Writes .csv (also .csv.gz) or .parquet, which `load` reads back to the same content_hash."""
-        from k8slab.datasets.frame_files import save_frame
+        """Write the workload, so that `load` returns the same `content_hash`.
 
-        save_frame(self.to_frame(), path, "workload")
+        If writing fails, the previous content stays complete. A CSV file has the columns of `to_frame` and a last
+        column of row numbers, by which `load` detects truncation.
+
+        Parameters
+        ----------
+        path : str or path
+            A name that ends in .csv, .csv.gz or .parquet.
+        """
+        save_table(self.to_frame(), path, "workload")
 
     def content_hash(self) -> str:
         """sha256 (hex) of what the pods are: names, order, requests and the rest, but not `source`."""

@@ -319,7 +319,7 @@ def _exact(factor: float) -> Fraction:
 
 def _scaled(name: str, workload: Workload, factors: Mapping[str, float]) -> Workload:
     """The workload that asks so many times as much. Raises InputError for amounts that no frame may have."""
-    from k8slab.datasets.frame_reader import LIMIT
+    from k8slab.datasets.tables.reader import LIMIT
 
     if not factors:
         return workload

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, Any, Final, TypeAlias
 
 from k8slab.errors import InputError
+from k8slab.files.inputs import record_input
 from k8slab.units import format_bytes
 
 TextSource: TypeAlias = str | PathLike[str] | IO[Any]
@@ -99,10 +100,10 @@ def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, limit: int) -> 
     return content.getvalue()
 
 
-def decode(content: bytes, name: str) -> str:
+def decode(content: bytes, name: str, errors: str = "strict") -> str:
     """Decode UTF-8, UTF-16, UTF-32 or Windows-1252, and drop a byte order mark.
 
-    Raises InputError, which starts with `name`, if the content is not text.
+    Raises InputError, which starts with `name`, if the content is not text. `errors` is as in `bytes.decode`.
 
     >>> decode("Zürich".encode("utf-16"), "a.csv"), decode("Zürich".encode("cp1252"), "a.csv")
     ('Zürich', 'Zürich')
@@ -110,7 +111,7 @@ def decode(content: bytes, name: str) -> str:
     encodings = _candidate_encodings(content)
     for encoding in encodings:
         try:
-            text = content.decode(encoding)
+            text = content.decode(encoding, errors)
         except UnicodeDecodeError:
             continue
         except MemoryError:
@@ -139,9 +140,11 @@ def _read_source(source: TextSource, name: str) -> bytes:
     if str(source) == STDIN:
         if sys.stdin is None or sys.stdin.isatty():
             raise InputError('"-" means standard input, but nothing is piped in. Pipe the data in, or name a file.')
+        record_input(0)
         return read_limited(getattr(sys.stdin, "buffer", sys.stdin), name, MAX_INPUT_BYTES)
     if Path(source).stat().st_size > MAX_INPUT_BYTES:
         raise _too_large(name, MAX_INPUT_BYTES)
+    record_input(source)
     with Path(source).open("rb") as stream:
         return read_limited(stream, name, MAX_INPUT_BYTES)
 

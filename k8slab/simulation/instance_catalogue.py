@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-import csv
-import tomllib
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from html import escape
 from importlib import resources
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.datasets.tables.catalogue import read_catalogue_rows
+from k8slab.datasets.tables.files import parse_table, read_table, save_table
+from k8slab.datasets.tables.headings import INSTANCE_TYPES
 from k8slab.domain.api_parsing import listed
-from k8slab.domain.resources import column_of, is_known
-from k8slab.errors import InputError, OutputError, UnknownName
+from k8slab.domain.notices import emit_warnings
+from k8slab.domain.resources import column_of
+from k8slab.errors import InputError, UnknownName
+from k8slab.files.documents import parse_toml
+from k8slab.files.text import read_text
 from k8slab.simulation.distributions import LogNormal
 from k8slab.simulation.instance_types import InstanceType, told
 from k8slab.units import counted
@@ -56,8 +61,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
     @classmethod
     def example(cls) -> InstanceCatalogue:
         """The embedded one; see EXAMPLE_CARD."""
-        text = resources.files("k8slab.simulation").joinpath("instance_types.csv").read_text(encoding="utf-8")
-        return cls(_from_csv(text.splitlines(), "the example catalogue"), "the example catalogue")
+        return cls(_from_rows(_example_rows()), "the example catalogue")
 
     @classmethod
     def load(cls, path: str | PathLike[str]) -> InstanceCatalogue:
@@ -66,22 +70,19 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         A CSV has a row a type: `instance_type`, `price_per_hour`, a column a resource ("cpu": 3920m, "memory": 14Gi,
         "pods", "nvidia.com/gpu"), and may have `family`, `boot` (60s), `boot_sigma` (of a lognormal whose median is
         `boot`), `launch_failure` (a share), `limit`, `labels` (key=value, joined by commas) and `taints`. A TOML file
-        has an [[instance_type]] a type, whose keys are InstanceType's.
+        has an [[instance_type]] a type, whose keys are InstanceType's. CSV files follow the same rules as tables of
+        nodes and pods (docs/tables.md); skipped rows and columns are issued as `InputWarning`.
 
         Raises InputError with file, row and key of what can't be read: a type without a price or with a negative
         one, a quantity that is none, a key that nothing has (and the nearest that there is).
         """
         file = _file(path, "read")
-        try:
-            text = file.read_text(encoding="utf-8-sig")  # a spreadsheet's CSV may begin with a byte order mark
-        except (OSError, UnicodeDecodeError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8 text"
-            raise InputError(f"cannot read the catalogue {str(file)!r}: {reason}") from error
         if file.suffix.lower() == ".toml":
-            return cls(_from_toml(text, str(file)), str(file))
-        if file.suffix.lower() == ".csv":
-            return cls(_from_csv(text.splitlines(), str(file)), str(file))
-        raise InputError(f"cannot read the catalogue {str(file)!r}: wanted a .csv or .toml file")
+            return cls(_from_toml(read_text(file, "the catalogue"), str(file)), str(file))
+        table = read_table(file, INSTANCE_TYPES, "the catalogue")
+        catalogue = cls(_from_rows(read_catalogue_rows(table)), str(file))
+        emit_warnings(table.notices)
+        return catalogue
 
     def save(self, path: str | PathLike[str]) -> None:
         """Write a .csv file to be edited, which `load` reads.
@@ -89,18 +90,14 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         Raises InputError for a type whose boot time is neither a time span nor a LogNormal: only TOML can say that;
         OutputError if it can't be written.
         """
+        import pandas as pd
+
         file = _file(path, "write")
         if file.suffix.lower() != ".csv":
             raise InputError(f"cannot write the catalogue {str(file)!r}: wanted a .csv file")
         resources = list(dict.fromkeys(name for one in self.values() for name in one.resources))
         rows = [_to_cells(one) for one in self.values()]
-        try:
-            with file.open("w", newline="", encoding="utf-8") as out:
-                writer = csv.DictWriter(out, [_FIELDS[0], *resources, *_FIELDS[1:]])
-                writer.writeheader()
-                writer.writerows(rows)
-        except OSError as error:
-            raise OutputError(f"cannot write the catalogue {str(file)!r}: {error.strerror or error}") from error
+        save_table(pd.DataFrame(rows, columns=[_FIELDS[0], *resources, *_FIELDS[1:]], dtype=object), file, "catalogue")
 
     def __getitem__(self, name: str) -> InstanceType:
         if name not in self._types:
@@ -168,21 +165,14 @@ def _file(path: str | PathLike[str], verb: str) -> Path:
     return Path(path)
 
 
-def _from_csv(lines: list[str], source: str) -> Iterator[InstanceType]:
-    reader = csv.DictReader(lines)
-    names = [name.strip() for name in reader.fieldnames or ()]
-    for name in names:
-        if name not in _FIELDS and not is_known(name):
-            raise InputError(f"{source}: {UnknownName('column', name, (*_FIELDS, 'cpu', 'memory', 'pods'))}")
-    for name in ("instance_type", "price_per_hour"):
-        if name not in names:
-            raise InputError(f"{source}: no column {name}; it has {', '.join(names) or 'none'}")
-    for number, row in enumerate(reader, start=2):
-        cells = {key.strip(): (value or "").strip() for key, value in row.items() if isinstance(key, str)}
-        where = f"{source}, line {number}"
-        if None in row:
-            raise InputError(f"{where}: more cells than columns")
-        yield _made(where, **_of_cells(cells, where))
+@cache
+def _example_rows() -> list[tuple[str, dict[str, str]]]:
+    text = resources.files("k8slab.simulation").joinpath("instance_types.csv").read_text(encoding="utf-8")
+    return read_catalogue_rows(parse_table(text, INSTANCE_TYPES, "the example catalogue"))
+
+
+def _from_rows(rows: Iterable[tuple[str, Mapping[str, str]]]) -> list[InstanceType]:
+    return [_made(where, **_of_cells(cells, where)) for where, cells in rows]
 
 
 def _of_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
@@ -230,15 +220,12 @@ def _to_cells(one: InstanceType) -> dict[str, Any]:
 
 
 def _from_toml(text: str, source: str) -> Iterator[InstanceType]:
-    try:
-        table = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise InputError(f"{source}: it isn't TOML: {error}") from error
+    table = parse_toml(text, source)
     for key in table:
         if key != "instance_type":
             raise InputError(f"{source}: {UnknownName('key', key, ['instance_type'])}")
     listed = table.get("instance_type", [])
-    if not isinstance(listed, list):
+    if not isinstance(listed, list) or not all(isinstance(row, dict) for row in listed):
         raise InputError(f"{source}: instance_type is no list of tables; wanted [[instance_type]]")
     for number, row in enumerate(listed, start=1):
         where = f"{source}, [[instance_type]] {row.get('name', number)!r}"

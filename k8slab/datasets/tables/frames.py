@@ -1,16 +1,19 @@
-"""Clusters and workloads as pandas frames, both ways."""
+"""Clusters and workloads as pandas frames, both ways.
+
+The readers take the class to build as an argument, because `Cluster` and `Workload` import this module.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
 from k8slab.datasets import _parts
-from k8slab.datasets.cluster import Cluster
-from k8slab.datasets.frame_reader import ARRAY, FOREIGN, LABEL, FrameReader, resource_named_by
 from k8slab.datasets.json_values import to_json
+from k8slab.datasets.tables import openb_columns
+from k8slab.datasets.tables.headings import ARRAY, FOREIGN, LABEL, OPENB_NODES, OPENB_PODS, resource_named_by, squash
+from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.taints import (
     TAINTS_WANTED,
     TOLERATIONS_WANTED,
@@ -19,15 +22,17 @@ from k8slab.datasets.taints import (
     taints_text,
     tolerations_text,
 )
-from k8slab.datasets.workload import Workload
-from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
+from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Ints, Names
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
-from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.domain.resources import GPU, PODS, ResourceSchema
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     import pandas as pd
+
+    from k8slab.datasets.cluster import Cluster
+    from k8slab.datasets.workload import Workload
 
 DEFAULT_PODS: Final = 110  # as the kubelet's --max-pods
 STATES: Final = tuple(state.value for state in NODE_STATES)
@@ -35,11 +40,13 @@ SPEC_WANTED: Final = "a pod's spec as `Workload.to_frame` writes it"
 IMAGES_WANTED: Final = "a node's images as `Cluster.to_frame` writes them"
 
 
-def read_workload(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines: bool = False) -> Workload:
-    """See Workload.from_frame."""
-    reader = FrameReader(frame, "pod", origin, lines=lines)
-    names = reader.names()
-    schema, amounts = reader.resources(leave_out=[PODS])
+def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workload:
+    """See `Workload.from_frame`."""
+    names = reader.names
+    schema, amounts = reader.resources(max_pods=None)
+    if reader.table.layout is OPENB_PODS:
+        amounts[GPU] = openb_columns.read_gpu_requests(reader)
+    arrival, duration = _read_times(reader)
     requests = np.empty((len(names), len(schema)), dtype=np.int64)
     for r, resource in enumerate(schema.names):
         requests[:, r] = amounts.get(resource, 1)
@@ -58,7 +65,7 @@ def read_workload(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines
         leaving = np.array(column.values, dtype=np.int8)[column.codes]
     if "started_ns" in reader:
         started = reader.instants("started_ns")
-    workload = Workload.of(
+    return workload_type.of(
         names,
         _parts.sealed(requests),
         schema,
@@ -69,22 +76,27 @@ def read_workload(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines
         specs=specs,
         leaving=leaving,
         started_ns=started,
-        source=origin,
-        arrival_ns=reader.spans("arrival_ns") if "arrival_ns" in reader else None,
-        duration_ns=reader.spans("duration_ns") if "duration_ns" in reader else None,
+        source=reader.origin,
+        arrival_ns=arrival,
+        duration_ns=duration,
+        notices=reader.finish(),
     )
-    reader.warn_of_the_rest()
-    return workload
 
 
-def read_cluster(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines: bool = False) -> Cluster:
-    """See Cluster.from_frame."""
-    reader = FrameReader(frame, "node", origin, lines=lines)
-    names = reader.names()
-    schema, amounts = reader.resources()
-    foreign = {column: reader.amounts(column) for column in reader.columns if column.startswith(FOREIGN)}
+def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
+    if "creation_time" in reader and "deletion_time" in reader:
+        return openb_columns.read_times(reader)
+    arrival, duration = (reader.spans(name) if name in reader else None for name in ("arrival_ns", "duration_ns"))
+    return arrival, duration
+
+
+def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
+    """See `Cluster.from_frame`."""
+    names = reader.names
+    is_openb = reader.table.layout is OPENB_NODES
+    schema, amounts = reader.resources(max_pods=openb_columns.PODS_PER_NODE if is_openb else DEFAULT_PODS)
+    foreign = {column: reader.amounts(column, 0) for column in reader.columns if column.startswith(FOREIGN)}
     schema = ResourceSchema.of([*schema.names, *(_foreign_resource(column, reader) for column in foreign)])
-    amounts.setdefault(PODS, np.full(len(names), DEFAULT_PODS, dtype=np.int64))
     nothing = np.zeros(len(names), dtype=np.int64)
     labels = reader.labels()
     if "zone" in reader:
@@ -96,7 +108,8 @@ def read_cluster(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines:
     if "taints" in reader:
         taints = reader.parsed("taints", parse_taints, TAINTS_WANTED)
     images = reader.values_of("images", Images, IMAGES_WANTED, ()) if "images" in reader else None
-    cluster = Cluster.of(
+    arrays = {column: reader.values(column) for column in reader.columns if column.startswith(ARRAY)}
+    cluster = cluster_type.of(
         names,
         _parts.sealed(np.stack([amounts.get(resource, nothing) for resource in schema.names])),
         schema,
@@ -105,10 +118,9 @@ def read_cluster(frame: pd.DataFrame | Mapping[str, Any], origin: str, *, lines:
         labels=labels,
         foreign=np.stack([foreign.get(FOREIGN + column, nothing) for column in schema.columns]),
         images=images,
-        source=origin,
+        source=reader.origin,
+        notices=reader.finish(),
     )
-    arrays = {column: reader.values(column) for column in reader.columns if column.startswith(ARRAY)}
-    reader.warn_of_the_rest()
     return cluster.with_arrays(**{column.removeprefix(ARRAY): values for column, values in arrays.items()})
 
 
@@ -120,7 +132,7 @@ def _foreign_resource(column: str, reader: FrameReader) -> str:
 
 
 def _state_code(text: str) -> int:
-    return STATES.index(text) if text else 0
+    return [squash(state) for state in STATES].index(squash(text)) if text else 0
 
 
 def _leaving_code(text: str) -> int:

@@ -1,0 +1,72 @@
+"""Read a column of resource amounts as Kubernetes quantities, and report amounts whose unit looks wrong."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.tables.cells import NO_VALUE, cell_text
+from k8slab.datasets.tables.table import Table
+from k8slab.domain.columns import Codes
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, MEMORY, unit_of
+from k8slab.errors import InputError, QuantityError
+from k8slab.units import Quantity, counted, parse_quantity
+
+_MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
+_MAX_PLAUSIBLE_NODE_CORES: Final = 999
+_MAX_PLAUSIBLE_POD_CORES: Final = 199
+
+
+def read_quantities(table: Table, column: str, resource: str, suffix: str | None) -> Codes[Quantity]:
+    """Return the valid quantity of each row; code -1 marks a cell without a value.
+
+    `suffix` is the unit that the heading states, or None. Raises QuantityError with the row of an unreadable cell.
+    """
+    codes, cells = table.frame[column].factorize()
+    heading = table.headings[column]
+    quantities: list[Quantity] = []
+    numbering, doubts = np.full(len(cells) + 1, -1, dtype=np.int32), {}
+    # An Index would widen float32, and its 0.1 would no longer be a tenth.
+    for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
+        if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
+            if resource not in (CPU, MEMORY):
+                continue
+            cell = "0" if cell == "<none>" else cell  # kubectl prints this for a pod without a request
+        try:
+            if isinstance(cell, str):
+                quantity = table.numbers.quantity(cell, resource, suffix or "")
+            else:
+                quantity = parse_quantity(cell) * parse_quantity(f"1{suffix}") if suffix else cell
+            value = float(parse_quantity(quantity))
+        except InputError as error:
+            where = table.locate(int(np.argmax(codes == code)))
+            raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
+        # A number in a frame is a program's exact amount; text is what a person typed.
+        if isinstance(cell, str) and suffix != "" and (doubt := _doubt(table, resource, str(quantity), value)):
+            doubts[code] = f"{heading} {cell_text(cell)!r} means {doubt}"
+        numbering[code] = len(quantities)
+        quantities.append(quantity)
+    if doubts:
+        rows = np.flatnonzero(np.isin(codes, list(doubts)))
+        count = table.frame.index[rows].nunique()
+        more = f" The same applies to {counted(count - 1, 'more row')}." if count > 1 else ""
+        message = f"{table.origin}, {table.locate(int(rows[0]))}: {doubts[codes[rows[0]]]}{more}"
+        table.notices.append(Notice("doubtful-unit", message, count))
+    return Codes(numbering[codes], tuple(quantities))
+
+
+def _doubt(table: Table, resource: str, quantity: str, value: float) -> str:
+    """Return the meaning of an implausible quantity and the remedy, or ""."""
+    is_bare = quantity.replace(".", "").isdigit()
+    if unit_of(resource) == "bytes" and 0 < value < _MIN_PLAUSIBLE_BYTES:
+        if quantity.endswith("m"):
+            return f"{value:,.10g} bytes, because the unit m is milli. Did you mean '{quantity[:-1]}Mi'?"
+        if is_bare:
+            unit = "Gi" if value < 100 else "Mi"
+            return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'."
+    most = _MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
+    if resource == CPU and value > most and table.separator and not quantity.endswith("m"):
+        return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, name the column 'cpu (cores)'."
+    return ""

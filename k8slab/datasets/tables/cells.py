@@ -1,0 +1,150 @@
+"""Rewrite numbers and quantities as people type them ("2,5", "16 GB", "$0.20") in plain form.
+
+Text that is not understood is returned unchanged, so that the strict parser that follows reports it as written.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.resources import CPU, is_gpu, unit_of
+from k8slab.errors import InputError
+
+NO_VALUE: Final = frozenset({"", "-", "–", "—", "n/a", "na", "none", "<none>", "null"})
+CURRENCY: Final = r"us\$|[$€£¥₹]|usd|eur|gbp|chf|jpy|cny|inr|cad|aud"
+
+_BYTE_UNITS: Final = dict.fromkeys(("b", "byte", "bytes"), "") | {
+    prefix.lower() + ending: f"{prefix.upper()}i" if "i" in ending else prefix
+    for prefix in "kMGTP"
+    for ending in ("", "b", "byte", "bytes", "i", "ib")
+}
+_MILLI_UNITS: Final = dict.fromkeys(("m", "milli", "millis", "millicore", "millicores", "millicpu", "mcpu"), "m")
+_CPU_UNITS: Final = _MILLI_UNITS | dict.fromkeys(("core", "cores", "cpu", "cpus", "vcpu", "vcpus", "vcores"), "")
+_GPU_UNITS: Final = {"m": "m", "milli": "m", "gpu": "", "gpus": ""}
+# Amounts in these units are whole numbers in practice, so "16,384" has a thousands separator.
+_SMALL_UNITS: Final = ("m", "k", "Ki", "M", "Mi")
+_SPACES: Final = " \u00a0\u202f\u2009'’"
+_QUANTITY: Final = re.compile(
+    rf"([+-]?(?:[0-9.,][0-9.,{_SPACES}]{{0,40}})?[0-9](?:[eE][+-]?[0-9]{{1,2}})?)\s*([A-Za-z]*)"
+)
+_AMBIGUOUS: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}([.,])[0-9]{3}")
+_DECIMAL: Final = re.compile(r"[+-]?[0-9]*([.,])[0-9]+(?:[eE][+-]?[0-9]+)?")
+_GROUPED: Final = re.compile(
+    rf"([+-]?[1-9][0-9]{{0,2}}([.,{_SPACES}])[0-9]{{3}}(?:\2[0-9]{{3}})*)(?:(?!\2)[.,]([0-9]+))?"
+)
+_PRICE: Final = re.compile(
+    rf"({CURRENCY})?\s?(.{{1,40}}?)\s?({CURRENCY})?(?:\s?(?:/|per)\s?(?:h|hr|hour)|\shourly)?", re.IGNORECASE
+)
+
+
+def cell_text(value: object) -> str | None:
+    """Return a cell as text, or None if it is missing.
+
+    3.0 is "3", because pandas turns integers into floats next to a missing value. Booleans are spelled as in manifests.
+    """
+    text = str(value)
+    if value is None or text == "<NA>" or value != value:  # NaN and NaT are not equal to themselves
+        return None
+    if isinstance(value, float) and value.is_integer():
+        return str(int(value))
+    return text.lower() if isinstance(value, bool | np.bool_) else text
+
+
+def units_of(resource: str) -> dict[str, str]:
+    """Map each lowercase unit that people write for a resource to its Kubernetes suffix."""
+    if unit_of(resource) == "bytes":
+        return _BYTE_UNITS
+    return _CPU_UNITS if resource == CPU else _GPU_UNITS if is_gpu(resource) else {}
+
+
+def split_price(text: str) -> tuple[str, str]:
+    """Return the number and the currency of an hourly price.
+
+    >>> split_price("$0.20/hr"), split_price("0,20 €")
+    (('0.20', 'USD'), ('0,20', 'EUR'))
+    """
+    match = _PRICE.fullmatch(text)
+    if match is None:
+        return text, ""
+    currency = (match[1] or match[3] or "").upper()
+    return match[2].strip(), {"$": "USD", "US$": "USD", "€": "EUR", "£": "GBP"}.get(currency, currency)
+
+
+@dataclass(frozen=True)
+class NumberFormat:
+    """How one table writes numbers.
+
+    Attributes
+    ----------
+    decimal_mark : str
+        "." or "," if the table's unambiguous cells agree on one, else "".
+    separator : str
+        The character between cells. Semicolons suggest a locale in which a point groups thousands.
+    """
+
+    decimal_mark: str = ""
+    separator: str = ","
+
+    @classmethod
+    def infer(cls, cells: Iterable[str], separator: str) -> NumberFormat:
+        """Find the decimal mark from the cells that have only one reading."""
+        marks = set()
+        for cell in cells:
+            match = _QUANTITY.search(cell) if "." in cell or "," in cell else None
+            if match is None or _AMBIGUOUS.fullmatch(match[1]):
+                continue
+            if decimal := _DECIMAL.fullmatch(match[1]):
+                marks.add(decimal[1])
+            elif (grouped := _GROUPED.fullmatch(match[1])) and grouped[2] in ".,":
+                marks.add("." if grouped[2] == "," else ",")
+        return cls(marks.pop() if len(marks) == 1 else "", separator)
+
+    def number(self, text: str, *, whole: bool = False) -> str:
+        """Return a number with a decimal point and no thousands separators.
+
+        Raises InputError if "1,500" could be either 1.5 or 1500. With `whole`, it is 1500.
+
+        >>> NumberFormat().number("2,5"), NumberFormat().number("1.234,5")
+        ('2.5', '1234.5')
+        """
+        text = text.strip().replace("−", "-")
+        if match := _AMBIGUOUS.fullmatch(text):
+            mark = match[1]
+            fraction, thousands = text.replace(mark, "."), text.replace(mark, "")
+            if self.decimal_mark == mark or (mark == "." and not self.decimal_mark and self.separator != ";"):
+                return fraction
+            if whole or self.decimal_mark:
+                return thousands
+            raise InputError(f"{text!r} is ambiguous. Write {thousands}, or {text}0 for the fraction.")
+        if _DECIMAL.fullmatch(text):
+            return text.replace(",", ".")
+        if match := _GROUPED.fullmatch(text):
+            return match[1].replace(match[2], "") + (f".{match[3]}" if match[3] else "")
+        return text
+
+    def quantity(self, text: str, resource: str, default_suffix: str = "") -> str:
+        """Return a Kubernetes quantity. A cell's own unit takes precedence over `default_suffix`.
+
+        >>> NumberFormat().quantity("1,5 GiB", "memory"), NumberFormat().quantity("16", "memory", "G")
+        ('1.5Gi', '16G')
+        """
+        match = _QUANTITY.fullmatch(text.strip().removesuffix("."))
+        if match is None:
+            return text
+        unit = match[2]
+        # "m" and "M" keep their Kubernetes meanings, milli and mega.
+        suffix = unit if unit in ("m", "M") else units_of(resource).get(unit.lower()) if unit else default_suffix
+        if suffix is None:
+            return text
+        number = self.number(match[1], whole=suffix in _SMALL_UNITS)
+        try:
+            value = Decimal(number)
+        except ArithmeticError:
+            return text
+        return f"{value:f}{suffix}" if suffix and "e" in number.lower() else number + suffix

@@ -1,0 +1,120 @@
+"""Find the rows of a spreadsheet that are not data: comments, repeated headers, footnotes and totals."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.datasets.tables.headings import COUNT
+from k8slab.datasets.tables.table import Table
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.units import parse_quantity
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_TOTAL: Final = re.compile(
+    r"(?:.*\s)?[*(=]*(?:(?:sub-?|grand[-_]?)?total[es]?|totaal|sum|summe|somme|suma|gesamt(?:summe)?)(?:[\s:*)].*)?",
+    re.IGNORECASE,
+)
+_TOTAL_STEMS: Final = "tota|sum|somme|gesamt"
+_POSSIBLE_TOTALS: Final = ("", "all", "all nodes", "all pods", "overall", "cluster", "σ", "合计", "合計", "итого")
+_KUBERNETES_NAME: Final = re.compile(r"[a-z0-9.-]+")
+
+
+def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -> dict[str, list[tuple[int, str]]]:
+    """Return the line and first cell of the comment, rule, repeated header and footnote rows, by kind.
+
+    `typed` holds the lines that `save` did not write. Only those can be comments or rules.
+    """
+    at = next((at for at, heading in enumerate(headings) if heading), 0)
+    first = frame[at]
+    if first.dtype.kind != "O":
+        return {}
+    comments = first[first.str.startswith("#", na=False)]
+    rules = first[first.str.startswith(("--", ":-", "=="), na=False)]
+    comments, rules = comments.loc[comments.index.intersection(typed)], rules.loc[rules.index.intersection(typed)]
+    repeats = frame.loc[first.isin([headings[at], "\ufeff" + headings[at]])].iloc[:, at + 1 : len(headings)]
+    is_repeat = (repeats.to_numpy(dtype=object, na_value="") == np.array(headings[at + 1 :], dtype=object)).all(axis=1)
+    found = {
+        "comment": list(comments.items()) if len(comments) < len(first) else [],  # else rows are numbered #1, #2, ...
+        "rule": [(line, text) for line, text in rules.items() if not text.strip("-=:+ ")],
+        "repeated header": list(first.loc[repeats.index[is_repeat]].items()),
+        "footnote": [],
+    }
+    for line, cells in frame.iloc[1:].tail(20).iloc[::-1].iterrows():
+        filled = cells.dropna()
+        if line not in comments.index:
+            # A single word could be a name whose amounts are missing, which is an error.
+            if len(filled) > 1 or not re.search("[ :]", str(filled.iloc[0])):
+                break
+            found["footnote"].insert(0, (line, str(filled.iloc[0])))
+    return found
+
+
+def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[int]) -> None:
+    """Remove and report the rows of totals. Their label is in the name column, or else in `first_column`.
+
+    A label that is also a valid name, such as "sum", counts only on a last row that holds the sums of the others.
+    Only the lines in `typed` are considered.
+    """
+    if len(table.frame) < 2 or typed.empty:
+        return
+    labels = table.frame.get(table.layout.key, first_column)
+    if labels.hasnans or labels.dtype.kind != "O":
+        labels = labels.astype(object).where(labels.notna(), first_column.astype(object)).map(_label)
+    candidates = labels.iloc[1:][labels.iloc[1:].str.contains(_TOTAL_STEMS, case=False)]
+    totals = [
+        (line, text)
+        for line, text in candidates.items()
+        if line in typed and _TOTAL.fullmatch(text) and not _KUBERNETES_NAME.fullmatch(text)
+    ]
+    if not totals and labels.index[-1] in typed:
+        line, text = labels.index[-1], labels.iloc[-1]
+        has_sums = _last_row_holds_sums(table)
+        if has_sums and (_TOTAL.fullmatch(text) or text.lower() in _POSSIBLE_TOTALS):
+            totals = [(line, text)]
+        elif _TOTAL.fullmatch(text) or (has_sums and len(labels) > 3):
+            message = f"{table.origin}, line {line}: {text!r} was read as data. If it is a row of totals, remove it."
+            table.notices.append(Notice("possible-total", message))
+    if totals:
+        table.frame = table.frame.drop(index=[line for line, _ in totals])
+        table.report_skipped("total", totals)
+
+
+def _label(cell: object) -> str:
+    return cell if isinstance(cell, str) and not cell[:1].isdigit() else ""
+
+
+def _last_row_holds_sums(table: Table) -> bool:
+    """Whether the last row's CPU and memory are the sums of the rows above, with or without their counts."""
+    counts = np.nan_to_num(_approximate(table, COUNT)[:-1], nan=1) if COUNT in table.frame else 1
+    matched = False
+    for column in ("cpu", "cpu_milli", "memory", "memory_bytes"):
+        if column in table.frame:
+            values = _approximate(table, column)
+            if values[-1] > 0:  # a spreadsheet's sum of texts such as "16Gi" is 0
+                if not np.isclose(values[-1], [values[:-1].sum(), (values[:-1] * counts).sum()], rtol=1e-3).any():
+                    return False
+                matched = True
+    return matched
+
+
+def _approximate(table: Table, column: str) -> npt.NDArray[np.float64]:
+    """Return a column's amounts as floats, with NaN for unreadable cells."""
+
+    def parse(cell: object) -> float:
+        try:
+            return float(parse_quantity(table.numbers.quantity(str(cell), column, table.suffixes.get(column, ""))))
+        except InputError:
+            return np.nan
+
+    series = table.frame[column]
+    if series.dtype.kind in "iuf":
+        return np.asarray(series, dtype=np.float64)
+    codes, cells = series.factorize()
+    return np.asarray(np.array([*map(parse, cells), np.nan])[codes])

@@ -1,0 +1,168 @@
+"""Read and write one table as a CSV or Parquet file."""
+
+from __future__ import annotations
+
+import io
+import re
+from os import PathLike
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.datasets.tables.extra_rows import drop_total_rows, find_text_rows
+from k8slab.datasets.tables.headings import LABEL, Layout, resource_named_by
+from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
+from k8slab.datasets.tables.table import Table
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.extras import install_hint
+from k8slab.files.csv_reader import Header, check_extra_cells, find_header, read_rows
+from k8slab.files.csv_writer import csv_bytes, unescape_cell
+from k8slab.files.output import output_file
+from k8slab.files.text import TextSource, decode, read_bytes, source_name
+from k8slab.limits import PODS
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_EMPTY_LABEL: Final = "''"  # a label's value may be empty, and an empty cell means that the label is absent
+_TABLE_NAME: Final = re.compile(r"(?:[^.]*|.*\.(?:csv|tsv|tab|txt|psv|parquet))(?:\.gz)?", re.IGNORECASE)
+_WORKBOOK_SUFFIXES: Final = (".xlsx", ".xlsm", ".xls", ".ods", ".numbers")
+_WORKBOOK_MAGIC: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+
+
+def read_table(source: TextSource, layout: Layout, what: str) -> Table:
+    """Read a CSV or Parquet table from a path, an open file or "-". `what` describes it in messages."""
+    name = source_name(source)
+    content = read_bytes(source, what)
+    if name.lower().endswith(_WORKBOOK_SUFFIXES) or content.startswith(_WORKBOOK_MAGIC):
+        raise InputError(f"{name}: workbooks (.xlsx, .xls, .ods) and zip files are not read. Save the sheet as CSV.")
+    if isinstance(source, str | PathLike) and not _TABLE_NAME.fullmatch(name):
+        raise InputError(f"{name!r}: wanted a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt)")
+    try:
+        if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
+            return _parse_parquet(content, layout, name, what)
+        return parse_table(decode(content, name), layout, name)
+    except MemoryError:
+        raise InputError(f"{name}: the table does not fit in memory") from None
+
+
+def parse_table(text: str, layout: Layout, name: str) -> Table:
+    """Parse delimited text, and remove and report the rows that are not data."""
+    header = find_header(text, name, lambda heading: layout.match(heading) is not None)
+    # In a saved file every name is meant as written, even " a", "#1" or "Total".
+    saved = layout.is_saved(header.cells) and ",".join(layout.saved_columns) in text[: header.end].replace('"', "")
+    headings = header.cells if saved else [cell.strip() for cell in header.cells]
+    stamps = {at: stamp for at, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
+
+    def is_numeric(heading: str) -> bool:
+        return header.separator == "," and bool(resource_named_by(heading) or Stamp.parse(heading))
+
+    rows = read_rows(text, name, header, is_numeric, strip=not saved)
+    frame = rows.frame
+    typed = frame.index[frame[headings.index(layout.saved_columns[0])].isna()] if saved else frame.index
+    text_rows = find_text_rows(frame, headings, typed)
+    if any(text_rows.values()):
+        frame = frame.drop(index=[line for lines in text_rows.values() for line, _ in lines])
+    extra, frame = frame, frame.iloc[:, : len(headings)].copy(deep=False)
+    if "'" in text and (stamps or not saved):  # files saved without a stamp predate escaping
+        headings = [unescape_cell(heading) for heading in headings]
+        for at in frame.select_dtypes(exclude=["number", "bool"]):
+            frame[at] = frame[at].map(unescape_cell)
+
+    table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator)
+    if table.headings:  # otherwise the missing header is the cause to report
+        check_extra_cells(extra, name, header)
+    for at, stamp in stamps.items():
+        table.stamp = stamp
+        if len(stamps) == 1:  # a concatenation of saved tables has several
+            _check_row_count(table, stamp, frame[at], text)
+    for kind, lines in {"title": header.titles, **text_rows}.items():
+        table.report_skipped(kind, lines)
+    drop_total_rows(table, frame[0], typed)
+    last_heading = max((at for at, heading in enumerate(headings) if heading and at not in stamps), default=0)
+    _check_short_rows(table, header, rows.widths[rows.widths <= last_heading])
+    if _EMPTY_LABEL in text:
+        for column in filter(_holds_labels, table.headings):
+            table.frame[column] = table.frame[column].replace(_EMPTY_LABEL, "")
+    return table
+
+
+def save_table(frame: pd.DataFrame, path: str | PathLike[str], what: str) -> None:
+    """Replace a file with a stamped table, completely or not at all."""
+    content = encode_table(frame, Path(path).name, Stamp(len(frame)))
+    with output_file(path, what=what, create=False, protect_inputs=False) as temporary:
+        temporary.write_bytes(content)
+
+
+def encode_table(frame: pd.DataFrame, name: str, stamp: Stamp) -> bytes:
+    """Return a stamped table in the format that the file name asks for."""
+    frame = frame.copy(deep=False)
+    if name.lower().endswith(".parquet"):
+        _require_pyarrow(name)
+        frame.attrs = {STAMP_KEY: str(stamp)}
+        return bytes(frame.to_parquet(index=False))
+    if not name.lower().endswith((".csv", ".csv.gz")):
+        raise InputError(f"{name!r}: wanted a name that ends in .csv, .csv.gz or .parquet")
+    for column in filter(_holds_labels, frame.columns):
+        if "" in frame[column].cat.categories:
+            frame[column] = frame[column].cat.rename_categories({"": _EMPTY_LABEL})
+    frame[str(stamp)] = np.arange(1, len(frame) + 1)
+    return csv_bytes(frame, compress=name.lower().endswith(".gz"))
+
+
+def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Table:
+    import pandas as pd
+
+    _require_pyarrow(name)
+    import pyarrow.parquet  # type: ignore[import-untyped, unused-ignore]
+
+    try:
+        PODS.check(pyarrow.parquet.read_metadata(io.BytesIO(content)).num_rows, name)
+        frame = pd.read_parquet(pyarrow.BufferReader(content))
+    except InputError:
+        raise
+    except (OSError, ValueError, pyarrow.ArrowException) as error:
+        raise InputError(f"cannot read {what} from {name!r}: the file is truncated, corrupt or not Parquet") from error
+    table = Table(frame, layout, name)
+    table.stamp = Stamp.parse(frame.attrs.get(STAMP_KEY))
+    return table
+
+
+def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series[int], text: str) -> None:
+    missing = stamp.missing_rows(numbers, table.origin, ends_with_newline=text.endswith(("\n", "\r")))
+    if missing:
+        message = (
+            f"{table.origin}: the file was saved with {counted(stamp.rows, 'row')} but ends after {len(numbers):,}, so "
+            f"it may be truncated. If you removed the last rows on purpose, write rows={len(numbers)} in the heading "
+            f"{str(stamp)!r}."
+        )
+        if stamp.id:  # the files of a cluster refer to each other
+            raise InputError(message)
+        table.notices.append(Notice("missing-rows", message, missing))
+
+
+def _check_short_rows(table: Table, header: Header, widths: pd.Series[int]) -> None:
+    short = widths[widths.index.isin(table.frame.index)] if len(widths) else widths
+    if len(short):
+        cause = (
+            f"{table.origin}, line {short.index[0]}: the row has {counted(int(short.iloc[0]), 'cell')}, "
+            f"but the header has {len(header.cells)} columns"
+        )
+        if header.separator == " ":  # any of the cells could be the absent one
+            raise InputError(f"{cause}. Separate the cells with commas or tabs.")
+        message = f"{cause}. The last columns were read as empty in {counted(len(short), 'such row')}."
+        table.notices.append(Notice("short-rows", message, len(short)))
+
+
+def _holds_labels(column: str) -> bool:
+    return column == "zone" or column.startswith(LABEL)
+
+
+def _require_pyarrow(name: str) -> None:
+    try:
+        import pyarrow  # type: ignore[import-untyped, unused-ignore]  # noqa: F401
+    except ImportError as error:
+        raise InputError(f"{name!r} needs pyarrow. Use .csv, or run: {install_hint('parquet')}") from error

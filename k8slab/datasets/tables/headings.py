@@ -1,0 +1,220 @@
+"""Map headings as people write them ("CPU", "gpus", "Memory (GiB)") to the standard column names."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from k8slab.datasets.tables.cells import CURRENCY, units_of
+from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, GPU, MEMORY, is_known, resource_of
+from k8slab.errors import InputError
+
+LABEL, FOREIGN, ARRAY = "label:", "foreign:", "array:"
+COUNT: Final = "count"
+PRICE: Final = "price_per_hour"
+GPU_MODEL: Final = "gpu-model"
+GPU_SPEC: Final = "gpu-spec"
+QOS: Final = "qos"
+
+_QUALIFIERS: Final = (
+    "(?:requested|requests?|req|resources|allocatable|capacity|size|count|numberof|num|per(?:node|pod))*"
+)
+_RESOURCE_HEADINGS: Final = {
+    resource: re.compile(rf"{_QUALIFIERS}(?:{words}){_QUALIFIERS}(?:in)?({'|'.join(units_of(resource))})?{_QUALIFIERS}")
+    for resource, words in {
+        CPU: "v?cpus?|v?cores?|(?=millic|mcpu)",
+        MEMORY: "memory|mem|ram",
+        GPU: "gpus?",
+        EPHEMERAL_STORAGE: "ephemeralstorage",
+    }.items()
+}
+_RESOURCE_NAME: Final = re.compile(r"[a-z0-9.-]+/[\w.-]+|(?:hugepages|attachable-volumes)-[\w.-]+")
+
+
+class Column(NamedTuple):
+    """A standard column name, and the Kubernetes suffix of the heading's unit if the heading has one."""
+
+    name: str
+    suffix: str | None = None
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The columns of one kind of table.
+
+    Attributes
+    ----------
+    what : str
+        What a row describes.
+    key : str
+        The column of names.
+    name_headings : tuple of str
+        Other headings of that column, in order of preference.
+    fields : mapping
+        Each other column, with a regular expression of its other headings.
+    saved_columns : tuple of str
+        Columns that `save` always writes side by side. They identify a saved file. The first is never empty.
+    resource_names : mapping
+        Resources that have another name in this kind of table.
+
+    Other headings are given in lowercase letters and digits only.
+    """
+
+    what: str
+    key: str
+    name_headings: tuple[str, ...]
+    fields: Mapping[str, str]
+    saved_columns: tuple[str, ...]
+    resource_names: Mapping[str, str] = field(default_factory=dict)
+
+    def match(self, heading: str) -> Column | None:
+        """Return the column that a heading stands for, or None.
+
+        >>> NODES.match("Memory (GiB)")
+        Column(name='memory', suffix='Gi')
+        """
+        heading = heading.strip()
+        prefix, colon, rest = heading.partition(":")
+        if rest and prefix.lower() + colon in (LABEL, FOREIGN, ARRAY):
+            return Column(prefix.lower() + colon + rest.strip())
+        if len(heading) > 320:  # longer than any Kubernetes name
+            return None
+        word = squash(heading)
+        if word == squash(self.key) or word in self.name_headings:
+            return Column(self.key)
+        for name, others in self.fields.items():
+            if word == squash(name) or (others and word and re.fullmatch(others, word)):
+                return Column(name)
+        for resource, pattern in _RESOURCE_HEADINGS.items():
+            if match := pattern.fullmatch(word):
+                if resource_of(heading) == resource and resource not in self.resource_names:
+                    return Column(heading)
+                return Column(self.resource_names.get(resource, resource), units_of(resource).get(match[1]))
+        if _RESOURCE_NAME.fullmatch(heading):
+            return Column(heading)
+        is_qualified = "." in heading.partition("/")[0] and _RESOURCE_NAME.fullmatch(heading.lower())
+        return Column(heading.lower()) if is_qualified else None
+
+    def resolve(self, headings: Sequence[str], origin: str, *, saved: bool = False) -> dict[int, Column]:
+        """Return the column at each position that has a known heading.
+
+        A standard heading takes precedence over other spellings. Raises InputError if two headings compete otherwise.
+        With `saved`, resource names and label keys are taken exactly as written.
+        """
+        groups: dict[str, list[tuple[int, int, Column]]] = {}
+        for position, heading in enumerate(headings):
+            is_exact = heading.startswith((LABEL, FOREIGN, ARRAY)) or (is_known(heading) and " " not in heading)
+            column = Column(heading) if saved and is_exact else self.match(heading)
+            if column is not None:
+                candidate = self._rank(heading, column), position, column
+                groups.setdefault(resource_of(column.name) or column.name, []).append(candidate)
+        chosen = {}
+        for group in groups.values():
+            (rank, position, column), *others = sorted(group)
+            if others and others[0][0] == rank:
+                second, first = sorted((headings[position], headings[others[0][1]]))
+                if first == second:
+                    raise InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
+                raise InputError(f"{origin}: it has both {first!r} and {second!r}; wanted one of them")
+            chosen[position] = column
+        return dict(sorted(chosen.items()))
+
+    def is_saved(self, headings: Sequence[str]) -> bool:
+        """Whether `save`, of any version, or `to_frame` produces such headings."""
+        width = len(self.saved_columns)
+        has_run = any(tuple(headings[at : at + width]) == self.saved_columns for at in range(len(headings)))
+        return has_run and headings[0] == self.key and (PRICE in self.fields or "memory_bytes" in headings)
+
+    def _rank(self, heading: str, column: Column) -> int:
+        word = squash(heading)
+        if heading == column.name:
+            # "ephemeral-storage" yields to "ephemeral_storage_bytes".
+            return int(heading == EPHEMERAL_STORAGE or (heading.startswith("hugepages-") and not resource_of(heading)))
+        return 2 + self.name_headings.index(word) if word in self.name_headings else 1
+
+
+def squash(heading: str) -> str:
+    """Return a heading in lowercase, without spaces and punctuation other than % and currency signs."""
+    return re.sub(r"[^\w%$€£¥₹]|_", "", heading.casefold())
+
+
+def resource_named_by(column: str) -> str | None:
+    """Return the resource of which a column holds whole amounts (such as cpu_milli), or None."""
+    return None if column.startswith((LABEL, ARRAY)) else resource_of(column.removeprefix(FOREIGN))
+
+
+def quantity_resource(column: str) -> str | None:
+    """Return the resource of which a column holds quantities (such as cpu), or None."""
+    is_quantity = column in _RESOURCE_HEADINGS or (column.startswith("hugepages-") and not resource_of(column))
+    return column if is_quantity else None
+
+
+_COUNTS: Final = "replicas?|replicacount|quantity|qty|instances|copies"
+_MAX_PODS: Final = "maxpods|podcapacity|podlimit"
+_MONEY: Final = f"(?:in)?(?:{CURRENCY})"
+
+NODES: Final = Layout(
+    "node",
+    "node",
+    ("nodename", "name", "hostname", "host", "sn", "server", "machine", "nodeid", "nodepool", "nodegroup", "pool",
+     "nodetype", "instancetype", "instance", "type", "id"),
+    {
+        COUNT: f"{_COUNTS}|nodecount|(?:num|numberof)?nodes",
+        "pods": _MAX_PODS,
+        "zone": "az|availabilityzone|topologykubernetesiozone",
+        "state": "",
+        "taints": "taint",
+        "images": "",
+        LABEL + GPU_MODEL: "gpumodel|gputype",
+    },
+    ("state", "taints"),
+)  # fmt: skip
+PODS: Final = Layout(
+    "pod",
+    "pod",
+    ("podname", "name", "podid", "workload", "deployment", "service", "app", "application", "job", "task", "id"),
+    {
+        COUNT: f"{_COUNTS}|podcount|(?:num|numberof)pods",
+        "namespace": "ns",
+        "tolerations": "toleration",
+        **dict.fromkeys(("node", "priority", "spec", "leaving", "started_ns", "arrival_ns", "duration_ns"), ""),
+        LABEL + GPU_SPEC: "gpuspec|gpumodel|gputype",
+    },
+    ("priority", "tolerations"),
+)
+INSTANCE_TYPES: Final = Layout(
+    "instance type",
+    "instance_type",
+    ("apiname", "machinetype", "instancename", "instance", "name", "vmsize", "type", "sku"),
+    {
+        PRICE: rf"(?:ondemand)?(?:hourly)?(?:price|cost|rate|{_MONEY})(?:{_MONEY})?"
+        rf"(?:(?:per)?(?:hourly|hour|hr|h))?(?:{_MONEY})?",
+        "pods": _MAX_PODS,
+        "family": "instancefamily",
+        "boot": "boottime",
+        **dict.fromkeys(("boot_sigma", "launch_failure", "limit", "labels", "taints"), ""),
+    },
+    ("launch_failure", "limit", "labels", "taints"),
+    {GPU: "nvidia.com/gpu"},
+)
+OPENB_NODES: Final = replace(NODES, fields={**NODES.fields, LABEL + GPU_MODEL: "model"})
+OPENB_PODS: Final = replace(
+    PODS,
+    fields={
+        **PODS.fields,
+        **dict.fromkeys(("num_gpu", "gpu_milli", "pod_phase", "creation_time", "deletion_time", "scheduled_time"), ""),
+        LABEL + QOS: "qos",
+    },
+)
+
+
+def detect_layout(layout: Layout, headings: Sequence[str]) -> Layout:
+    """Return the layout of the published openb trace if the headings are those of the trace, else `layout`."""
+    words = set(map(squash, headings))
+    if layout is NODES and {"sn", "memorymib"} <= words and "node" not in words:
+        return OPENB_NODES
+    # A table that was already converted to the standard columns has the total in gpu_milli.
+    is_standard = "pod" in words and words & {"memory", "memorybytes"}
+    return OPENB_PODS if layout is PODS and {"numgpu", "gpumilli"} <= words and not is_standard else layout

@@ -1,0 +1,272 @@
+"""Read a table of nodes or pods column by column, into exact arrays or an error that names the cell."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, Never
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab import limits
+from k8slab.datasets.json_values import from_json
+from k8slab.datasets.tables.amounts import read_quantities
+from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat, cell_text
+from k8slab.datasets.tables.headings import COUNT, LABEL, quantity_resource, resource_named_by
+from k8slab.datasets.tables.names import number_names, qualify_names
+from k8slab.datasets.tables.table import Table
+from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Ints, Names
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, column_of, unit_of
+from k8slab.errors import InputError
+from k8slab.units import amount, counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+LIMIT: Final = 2**53  # float64 counts exactly up to here, and no cluster has 8 PiB in one node
+_INT64: Final = re.compile(r"-?[0-9]{1,19}")
+
+
+class FrameReader:
+    """Converts the columns of a table, and records which of them were used.
+
+    Creating it checks the names and repeats each row of the table as often as its count column says.
+
+    Attributes
+    ----------
+    names : Names
+        The unique name of each node or pod.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self.table, self.what, self.origin = table, table.layout.what, table.origin
+        self.columns = list(table.headings)
+        self._used: set[str] = set()
+        self._names: list[str] = []
+        self._read_names()
+        if COUNT in self:
+            self._repeat_rows()
+        if not self._names:
+            raise InputError(f"{self.origin}: it has no rows; wanted at least one {self.what}")
+        self.names = Names(self._names)
+
+    def __contains__(self, column: str) -> bool:
+        return column in self.columns
+
+    def _read_names(self) -> None:
+        key = self.table.layout.key
+        if key not in self and COUNT in self:
+            self._names = [self.what] * len(self.table.frame)
+            return
+        cells = self._column(key).tolist()
+        names = [cell if type(cell) is str else cell_text(cell) or "" for cell in cells]
+        distinct = set(names)
+        if "" in distinct:
+            self.fail(names.index(""), key, cells[names.index("")], "a name")
+        self._names = names
+        if len(distinct) < len(names) and "namespace" in self:
+            self._names = qualify_names(names, self.texts("namespace").to_array().tolist())
+        if len(distinct) < len(names) and COUNT not in self:
+            seen: dict[str, int] = {}
+            for row, name in enumerate(self._names):
+                if seen.setdefault(name, row) != row:
+                    raise InputError(
+                        f"{self.origin}, {self.table.locate(row)}: {self.what} {name!r} already appears in "
+                        f"{self.table.locate(seen[name])}. Give each {self.what} its own name, or add a count column."
+                    )
+
+    def _repeat_rows(self) -> None:
+        table, counts = self.table, self.amounts(COUNT, 1)
+        limit = limits.NODES if self.what == "node" else limits.REPLICAS
+        totals = np.cumsum(counts, dtype=np.float64)
+        for row in np.flatnonzero(totals > limit.maximum)[:1].tolist():
+            limit.check(totals[row], f"{self.origin}, {table.locate(row)}, column {table.headings[COUNT]}")
+        if len(zeros := np.flatnonzero(counts == 0)):
+            if len(zeros) == len(counts):
+                self.fail(0, COUNT, 0, "1 or more in at least one row")
+            skipped = f"{counted(len(zeros), 'row')} with {table.headings[COUNT]} 0, first in {table.locate(zeros[0])}"
+            table.notices.append(Notice("skipped-rows", f"{self.origin}: skipped {skipped}", len(zeros)))
+        table.frame = table.frame.take(np.repeat(np.arange(len(counts)), counts))
+        self._names = number_names(self._names, counts.tolist())
+
+    def resources(self, *, max_pods: int | None) -> tuple[ResourceSchema, dict[str, Ints]]:
+        """Return the schema and each resource's amounts, int64[rows]. An empty cell of an optional resource is 0.
+
+        `max_pods` is the default of the pods column, or None if that column does not apply.
+        """
+        for required in (CPU, MEMORY):
+            if required not in self and column_of(required) not in self:
+                self._missing(column_of(required), f" (nor {required!r}, which may hold quantities)")
+        defaults = {CPU: None, MEMORY: None, PODS: max_pods}
+        amounts = {} if max_pods is None else {PODS: np.full(len(self.names), max_pods, dtype=np.int64)}
+        for column in sorted(self.columns, key=lambda column: column != GPU):
+            resource = quantity_resource(column) or resource_named_by(column)
+            if resource and ":" not in column and (resource != PODS or max_pods is not None):
+                read = self.quantities if quantity_resource(column) else self.amounts
+                amounts[resource] = read(column, defaults.get(resource, 0))
+        return ResourceSchema.of(amounts), amounts
+
+    def amounts(self, column: str, default: int | None = None) -> Ints:
+        """Return int64[rows] of whole numbers below 2^53. Without a default, an empty cell is an error."""
+        resource = resource_named_by(column)
+        unit = "" if resource is None or unit_of(resource) == "count" else f" of {_unit_name(resource)}"
+        return self._whole_numbers(column, 0, LIMIT - 1, default, f"a whole number{unit}, 0 or more and below 2^53")
+
+    def quantities(self, resource: str, default: int | None) -> Ints:
+        """Return int64[rows] of the quantities in the column that is named after a resource, in its unit."""
+        cells = self._column(resource)
+        found = read_quantities(self.table, resource, resource, self.table.suffixes.get(resource))
+        if default is None and (found.codes < 0).any():
+            self.fail(int(np.argmin(found.codes)), resource, None, 'a quantity such as 2, "500m" or "1.5Gi"')
+        exact = [amount(resource, quantity) for quantity in found.values]
+        for code, value in enumerate(exact):
+            if not 0 <= value < LIMIT:
+                row = int(np.argmax(found.codes == code))
+                self.fail(row, resource, cells.iloc[row], f"0 or more and below 2^53 {_unit_name(resource)}")
+        by_row: Ints = np.array([*exact, default or 0], dtype=np.int64)[found.codes]
+        return by_row
+
+    def texts(self, column: str) -> Codes[str]:
+        """A column of texts, interned; -1 where missing."""
+        import pandas as pd
+
+        codes, values = pd.factorize(self._column(column))
+        written = Codes(codes.astype(np.int32), tuple(cell_text(value) or "" for value in values))
+        return Codes.of(written.to_array()) if len(set(written.values)) < len(written.values) else written
+
+    def parsed(self, column: str, parse: Callable[[str], Any], wanted: str) -> Codes[Any]:
+        """A column of texts that `parse` understands (ValueError if not); a missing one is parsed as ""."""
+        texts = self.texts(column)
+        values = []
+        for code, text in enumerate(texts.values):
+            try:
+                values.append(parse(text))
+            except ValueError:
+                self.fail(int(np.argmax(texts.codes == code)), column, text, wanted)
+        index = {value: code for code, value in enumerate(dict.fromkeys([*values, parse("")]))}
+        renumbered = np.array([index[value] for value in [*values, parse("")]], dtype=np.int32)
+        return Codes(renumbered[texts.codes], tuple(index))
+
+    def values_of(self, column: str, kind: Any, wanted: str, nothing: object) -> Codes[Any]:
+        """A column of JSON texts as values of a type; -1 where missing or `nothing`."""
+        found = self.parsed(column, lambda text: from_json(kind, text) if text else nothing, wanted)
+        index: dict[Any, int] = {}
+        number = [-1 if value == nothing else index.setdefault(value, len(index)) for value in found.values]
+        return Codes(np.array([*number, -1], dtype=np.int32)[found.codes], tuple(index))
+
+    def instants(self, column: str) -> Ints:
+        """int64[rows] of nanoseconds since 1970, which are more than a float holds; a missing one is NOT_STARTED."""
+        series = self._column(column)
+        if series.dtype == np.int64:
+            return np.asarray(series, dtype=np.int64)
+        written = self.texts(column)
+        known = []
+        for code, text in enumerate(written.values):
+            if not _INT64.fullmatch(text) or not -NOT_STARTED <= int(text) <= NOT_STARTED:
+                self.fail(int(np.argmax(written.codes == code)), column, text, "whole nanoseconds since 1970")
+            known.append(int(text))
+        by_row: Ints = np.array([*known, NOT_STARTED], dtype=np.int64)[written.codes]
+        return by_row
+
+    def spans(self, column: str) -> Ints:
+        """int64[rows] of nanoseconds, 0 or more; a missing one is NEVER."""
+        found = self.instants(column)
+        if (found < 0).any():
+            row = int(np.argmax(found < 0))
+            self.fail(row, column, int(found[row]), "nanoseconds, 0 or more")
+        return found
+
+    def spans_of_seconds(self, column: str) -> Ints:
+        """int64[rows] of nanoseconds from a column of whole seconds; a missing one is NEVER."""
+        missing = self._column(column).isna().to_numpy()
+        return np.where(missing, NEVER, self.integers(column, 0, 2**33) * SECOND_NS)
+
+    def integers(self, column: str, least: int, most: int) -> Ints:
+        """int64[rows] of whole numbers in a range; a missing one is 0."""
+        return self._whole_numbers(column, least, most, 0, f"a whole number from {least:,} to {most:,}")
+
+    def _whole_numbers(self, column: str, least: int, most: int, default: int | None, wanted: str) -> Ints:
+        series = self._column(column)
+        missing = np.nan if default is None else default
+
+        def parse(cell: Any) -> float:
+            if isinstance(cell, str) and not cell.isdigit():
+                cell = missing if cell.strip().lower() in NO_VALUE else self.table.numbers.number(cell, whole=True)
+            try:
+                return float(cell)
+            except (TypeError, ValueError, OverflowError):
+                return np.nan
+
+        if series.dtype.kind in "iufb":
+            numbers = series.to_numpy(dtype=np.float64, na_value=missing)
+        else:
+            codes, cells = series.factorize()
+            numbers = np.array([*map(parse, cells.tolist()), missing], dtype=np.float64)[codes]
+        good = (numbers >= least) & (numbers <= most) & (numbers == np.floor(numbers))
+        if not good.all():
+            row = int(np.argmin(good))
+            self.fail(row, column, series.iloc[row], wanted)
+        whole: Ints = numbers.astype(np.int64)
+        return whole
+
+    def values(self, column: str) -> npt.NDArray[Any]:
+        """A column as it is; texts that all are bools or numbers as those."""
+        values: npt.NDArray[Any] = self._column(column).to_numpy()
+        if not all(isinstance(value, str) or value != value for value in values.tolist()):
+            return values
+        if set(values.tolist()) <= {"True", "False", "TRUE", "FALSE"}:  # spreadsheets write capitals
+            return np.isin(values, ["True", "TRUE"])
+        if self.table.separator not in ("", ",") and any("," in str(value) for value in values):
+            decimal_commas = NumberFormat(self.table.numbers.decimal_mark or ",")
+            values = np.array([decimal_commas.number(str(value)) for value in values], dtype=object)
+        for dtype in (np.int64, np.float64):
+            try:
+                return values.astype(dtype)
+            except (TypeError, ValueError):
+                continue
+        return values
+
+    def labels(self) -> dict[str, Codes[str]]:
+        """The label:KEY columns by key."""
+        return {column.removeprefix(LABEL): self.texts(column) for column in self.columns if column.startswith(LABEL)}
+
+    def ignore(self, *columns: str) -> None:
+        """Mark columns as used, so that they are not reported."""
+        self._used.update(columns)
+
+    def finish(self) -> tuple[Notice, ...]:
+        """Report the unused columns, issue all notices as warnings, and return them."""
+        unused = [heading for column, heading in self.table.headings.items() if column not in self._used]
+        self.table.report_columns([*unused, *self.table.unknown], "To keep a column as a label, name it label:KEY.")
+        emit_warnings(self.table.notices)
+        return tuple(self.table.notices)
+
+    def fail(self, row: int, column: str, found: object, wanted: str) -> Never:
+        """Raises the InputError of one cell."""
+        text = cell_text(found)
+        shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
+        named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
+        where = f"{self.origin}, {self.table.locate(row)}{named}"
+        raise InputError(f"{where}: {self.table.headings[column]} {shown}; wanted {wanted}")
+
+    def _column(self, column: str) -> pd.Series[Any]:
+        if column not in self:
+            self._missing(column)
+        self._used.add(column)
+        return self.table.frame[column]
+
+    def _missing(self, column: str, also: str = "") -> Never:
+        written = [heading[:60] for heading in (*self.table.headings.values(), *self.table.unknown)][:40]
+        near = difflib.get_close_matches(column, written, n=1, cutoff=0.5)
+        nearest = f"; the nearest is {near[0]!r}" if near else ""
+        found = " ".join(", ".join(sorted(written)).split()) or "no columns at all"
+        hint = "" if self.columns else f". The table needs a header row such as {self.what},cpu,memory"
+        raise InputError(f"{self.origin}: no column {column!r}{also}{nearest}. Found: {found}{hint}")
+
+
+def _unit_name(resource: str) -> str:
+    return {CPU: "mCPU", GPU: "milli-GPU"}.get(resource, unit_of(resource))

@@ -1,0 +1,99 @@
+"""A table with standard column names, and what is needed to locate its cells in the input."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.headings import PRICE, Layout, detect_layout, quantity_resource, resource_named_by
+from k8slab.datasets.tables.stamp import Stamp
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+
+class Table:
+    """The known columns of a frame, under their standard names.
+
+    Parameters
+    ----------
+    frame : DataFrame or mapping of columns
+        The cells under their original headings. It is not modified.
+    layout : Layout
+        The kind of table.
+    origin : str
+        The name of the input, for messages.
+    separator : str, optional
+        The separator, if the frame comes from a text file. Its index then holds line numbers.
+
+    Attributes
+    ----------
+    headings, suffixes : dict
+        The original heading of each column, and the suffix of the unit in it, if any.
+    unknown : list of str
+        The headings that were not recognized.
+    stamp : Stamp or None
+        The stamp of a saved file.
+    notices : list of Notice
+        What has been skipped or found doubtful so far.
+    """
+
+    def __init__(
+        self, frame: pd.DataFrame | Mapping[str, Any], layout: Layout, origin: str, separator: str = ""
+    ) -> None:
+        import pandas as pd
+
+        try:
+            given = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
+        except (TypeError, ValueError) as error:
+            raise InputError(f"{origin}: no table of {layout.what}s: {error}") from error
+        written = [str(heading) for heading in given.columns]
+        self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
+        columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
+        self.headings = {column.name: written[at] for at, column in columns.items()}
+        self.suffixes = {column.name: column.suffix for column in columns.values() if column.suffix is not None}
+        self.frame = given.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
+        if not separator:
+            self.frame = self.frame.reset_index(drop=True)
+        self.unknown = [
+            heading or f"{at + 1} (no heading)"
+            for at, heading in enumerate(written)
+            if at not in columns and not Stamp.parse(heading) and (heading or given.iloc[:, at].notna().any())
+        ]
+        self.stamp: Stamp | None = None
+        self.notices: list[Notice] = []
+
+    @cached_property
+    def numbers(self) -> NumberFormat:
+        """The way this table writes numbers."""
+        cells = (
+            cell
+            for name, column in self.frame.items()
+            if column.dtype.kind == "O" and (name == PRICE or quantity_resource(name) or resource_named_by(name))
+            for cell in column.unique().tolist()
+            if isinstance(cell, str)
+        )
+        return NumberFormat.infer(cells, self.separator)
+
+    def locate(self, row: int) -> str:
+        """Return "line N" for a row of a text file, else "row N"."""
+        return f"{'line' if self.separator else 'row'} {self.frame.index[row]}"
+
+    def report_skipped(self, kind: str, lines: Sequence[tuple[int, str]]) -> None:
+        """Add one notice for lines that are not data, given as (line number, text)."""
+        if lines:
+            shown = ", ".join(f"line {number} ({text[:40]!r})" for number, text in lines[:3])
+            message = f"{self.origin}: skipped {counted(len(lines), f'{kind} row')}: {shown}"
+            self.notices.append(Notice("skipped-rows", message + (", ..." if lines[3:] else ""), len(lines)))
+
+    def report_columns(self, headings: Sequence[str], remedy: str) -> None:
+        """Add one notice for columns that are not used."""
+        if headings:
+            shown = " ".join(", ".join(headings[:20]).split()) + (", ..." if headings[20:] else "")
+            message = f"{self.origin}: skipped {counted(len(headings), 'column')}: {shown}. {remedy}"
+            self.notices.append(Notice("skipped-columns", message, len(headings)))

@@ -1,0 +1,195 @@
+"""Split delimited text into a table: find the separator and the header row, and keep each row's line number."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from itertools import islice, repeat
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_SEPARATORS: Final = ",;\t| "
+_HEADER_SEARCH_LINES: Final = 100
+_MAX_HEADER_CHARACTERS: Final = 2**22
+_LINE: Final = re.compile(r"[^\r\n]*(?:\r\n?|\n|\Z)")
+_SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?[,;\s]*', re.IGNORECASE | re.ASCII)
+
+
+@dataclass(frozen=True)
+class Header:
+    """The header row of a delimited text.
+
+    Attributes
+    ----------
+    cells : list of str
+        The headings as written.
+    separator : str
+        The character between cells.
+    line : int
+        The line number, from 1.
+    end : int
+        The offset in the text at which the data rows start.
+    titles : list of (int, str)
+        The number and text of each line above the header that has content.
+    """
+
+    cells: list[str]
+    separator: str
+    line: int
+    end: int
+    titles: list[tuple[int, str]] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Rows:
+    """The rows below a header, without the blank ones.
+
+    Attributes
+    ----------
+    frame : DataFrame
+        One column per heading, labeled by position, and more if rows have extra cells. The index holds line numbers.
+    widths : Series
+        The number of cells on each line.
+    """
+
+    frame: pd.DataFrame
+    widths: pd.Series[int]
+
+
+def find_header(text: str, name: str, is_heading: Callable[[str], bool]) -> Header:
+    """Choose the line and the separator that give the most known headings.
+
+    If no line has two known headings, the header is the first line with content.
+    """
+    separators, titles = _SEPARATORS, list[tuple[int, str]]()
+    best, best_score = None, 1
+    for number, match in enumerate(islice(_LINE.finditer(text, 0, _MAX_HEADER_CHARACTERS), _HEADER_SEARCH_LINES), 1):
+        line = match[0].rstrip("\r\n")
+        if not line.strip(_SEPARATORS + '"'):
+            continue
+        if best is None and (declared := _SEPARATOR_LINE.fullmatch(line)) and declared[1] in _SEPARATORS + ":^~":
+            separators = declared[1]
+            continue
+        for separator in sorted(separators, key=lambda one: (one == " ", -line.count(one))):
+            cells, end = _read_record(text, match.start(), separator)
+            # A title sentence can contain headings too, so spaces count as separators only as a last resort.
+            score = sum(map(is_heading, set(cells[:200])))
+            score = 0 if score < 2 else score if separator == " " else 1000 * score
+            if best is None or score > best_score:
+                best, best_score = Header(cells, separator, number, end, list(titles)), score
+        if best_score >= 3000 and not line.startswith("#"):
+            break
+        titles.append((number, line.strip(_SEPARATORS)))
+    if best is None:
+        raise InputError(f"{name}: the file is empty; wanted a header row and at least one data row")
+    if best.end >= _MAX_HEADER_CHARACTERS:
+        raise InputError(f"{name}, line {best.line}: the line is too long for a header row; wanted a CSV table")
+    return best
+
+
+def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], bool], *, strip: bool = True) -> Rows:
+    """Parse the rows below a header. Only an empty cell is missing: "NA" is a valid name.
+
+    Parameters
+    ----------
+    text, name : str
+        The whole text, and its name for messages.
+    header : Header
+        The result of `find_header`.
+    numeric : callable
+        Whether the column under a heading becomes numbers if all its cells are plain numbers.
+    strip : bool, default True
+        Whether to remove the spaces around each cell.
+    """
+    import pandas as pd
+
+    body = text[header.end :].rstrip("\r\n")
+    if "\r" in body and ('"' not in body or text[header.end - 1] == "\r"):
+        body = body.replace("\r\n", "\n").replace("\r", "\n")
+    widths, lines = _measure_records(body, header.separator, strip)
+    lines += header.line + sum(cell.count("\n") for cell in header.cells)
+    width = int(widths.max(initial=len(header.cells)))
+    if width * len(widths) > 20 * len(text) + 10**6:  # padding such rows would take far more memory than the text
+        raise InputError(f"{name}: rows have from {widths.min():,} to {width:,} cells; wanted one cell per heading")
+    texts = [at for at in range(width) if at >= len(header.cells) or not numeric(header.cells[at])]
+    positions = header.separator.join(map(str, range(width)))
+    try:
+        frame = pd.read_csv(
+            io.BytesIO(f"{positions}\n{body}".encode()),
+            sep=header.separator,
+            dtype={str(at): str for at in texts},
+            keep_default_na=False,
+            na_values=[""],
+            skip_blank_lines=False,
+            skipinitialspace=strip,
+            low_memory=False,
+        )
+        frame.index, frame.columns = pd.Index(lines), pd.RangeIndex(width)
+    except ValueError as error:
+        raise InputError(
+            f"{name}, line {lines[-1]}: a quoted cell is not closed. The file is truncated, or a quote is missing."
+        ) from error
+    if strip and (not body.isascii() or any(space in body for space in ' \t"')):
+        for at in frame.select_dtypes(exclude=["number", "bool"]):
+            stripped = frame[at].astype(str).str.strip()
+            frame[at] = stripped.mask(frame[at].isna() | (stripped == ""))
+    if frame[0].hasnans:
+        frame = frame.dropna(how="all")
+    return Rows(frame, pd.Series(widths, index=lines))
+
+
+def check_extra_cells(frame: pd.DataFrame, name: str, header: Header) -> None:
+    """Raise InputError if a row has content beyond the last heading, because its cells may be shifted."""
+    extra = frame.iloc[:, len(header.cells) :].notna().any(axis=1)
+    if extra.any():
+        line = extra.idxmax()
+        raise InputError(
+            f"{name}, line {line}: the row has {frame.loc[line].last_valid_index() + 1} cells, but the header has "
+            f"{len(header.cells)} columns. Add the missing heading, or quote cells that contain {header.separator!r}."
+        )
+
+
+def _read_record(text: str, start: int, separator: str) -> tuple[list[str], int]:
+    """Return the cells of the record at an offset, and the offset after it. Quoted cells may span lines."""
+    end = start
+
+    def lines() -> Iterator[str]:
+        nonlocal end
+        for match in islice(_LINE.finditer(text, start, _MAX_HEADER_CHARACTERS), _HEADER_SEARCH_LINES):
+            end = match.end()
+            yield match[0]
+
+    with _csv_records(lines(), separator, True) as records:
+        cells = next(records)
+    return cells, end
+
+
+def _measure_records(body: str, separator: str, strip: bool) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
+    """Return the number of cells and the first line of each record. pandas reports neither."""
+    if body and '"' not in body and separator != " ":
+        widths = np.fromiter(map(str.count, body.split("\n"), repeat(separator)), dtype=np.int64) + 1
+        return widths, np.arange(1, len(widths) + 1)
+    stream = io.TextIOWrapper(io.BytesIO(body.encode()), encoding="utf-8", newline="")
+    with _csv_records(stream, separator, strip) as records:
+        found = np.fromiter(((len(cells), records.line_num) for cells in records), dtype=np.dtype((np.int64, 2)))
+    return found[:, 0], np.append(0, found[:, 1])[:-1] + 1
+
+
+@contextmanager
+def _csv_records(lines: Iterator[str], separator: str, strip: bool) -> Iterator[Any]:
+    previous = csv.field_size_limit(2**31 - 1)  # a JSON cell can exceed the default of 128 KiB
+    try:
+        yield csv.reader(lines, delimiter=separator, skipinitialspace=strip)
+    finally:
+        csv.field_size_limit(previous)
