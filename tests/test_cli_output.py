@@ -1,0 +1,215 @@
+"""Commands keep the user's files and end every failure with one line."""
+
+import errno
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pandas as pd
+import pytest
+from typer.testing import CliRunner
+
+import k8slab
+from k8slab.cli import app
+from k8slab.errors import OutputError
+from k8slab.experiments.scenario import load_scenario
+from k8slab.files.output import OutputFolder
+from tests.support.dumps import dump, node, pod
+from tests.support.folders import contents, file_size_limit
+from tests.support.paths import ROOT
+
+SCENARIO = 'until = "5m"\n[cluster]\nfile = "nodes.csv"\n[[trace]]\nfile = "pods.csv"\n'
+INPUTS = ("--cluster", "nodes.csv", "--workload", "pods.csv", "-p", "best-fit")
+COMPARE = ("compare", *INPUTS, "-s", "2")
+SIMULATE = ("simulate", "s.toml")
+REPRODUCE = ("reproduce", "fgd", "-p", "05-BestFit", "--seed", "42")
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch, undrawn):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setattr("k8slab.analysis.simulation_report.picture", lambda *_: {"alt": "", "src": ""})
+    Path("s.toml").write_text(SCENARIO)
+    Path("nodes.csv").write_text("node,cpu,memory\n节点,4,8Gi\n", encoding="utf-8")
+    Path("pods.csv").write_text("pod,cpu,memory,arrival_ns,duration_ns\n=1+1,1,1Gi,0,60000000000\n")
+
+
+@pytest.fixture
+def must_not_run(monkeypatch):
+    monkeypatch.setattr(k8slab.Simulation, "run", lambda *_: pytest.fail("the run started"))
+
+
+def succeeds(*arguments):
+    result = CliRunner().invoke(app, arguments)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def error_of(*arguments):
+    """Run a command that must fail without changing any file."""
+    before = contents(Path())
+    result = CliRunner().invoke(app, arguments)
+    assert result.exit_code == 2, result.output
+    assert contents(Path()) == before
+    return result.stderr.splitlines()[-1]
+
+
+def raising(error):
+    def call(*_, **__):
+        raise error
+
+    return call
+
+
+@pytest.mark.usefixtures("must_not_run")
+@pytest.mark.parametrize("out", [".", "link"])
+def test_simulate_refuses_to_overwrite_files_that_the_scenario_names(out):
+    Path("link").symlink_to(".")
+    assert "pods.csv': it is an input" in error_of(*SIMULATE, "-o", out)
+
+
+@pytest.mark.usefixtures("must_not_run")
+def test_simulate_protects_parquet_inputs_catalogues_and_the_scenario():
+    k8slab.Cluster.load("nodes.csv").save("nodes.parquet")
+    Path("s.toml").write_text(SCENARIO.replace("nodes.csv", "nodes.parquet"))
+    assert "nodes.parquet': it is an input" in error_of(*SIMULATE, "--parquet", "-o", ".")
+    Path("out").mkdir()
+    Path("out/events.csv").hardlink_to("s.toml")
+    assert "it is an input (read as 's.toml')" in error_of(*SIMULATE, "-o", "out")
+    Path("node_groups.csv").write_text("name,cpu,memory,price_per_hour\nsmall,4,8Gi,1\n")
+    Path("s.toml").write_text(
+        '[[autoscaler]]\nkind = "cluster"\ncatalogue = "node_groups.csv"\n'
+        'groups = [{name = "g", instance_type = "small", initial = 1, max_size = 2}]\n'
+    )
+    Path("pods.csv").unlink()
+    Path("nodes.csv").unlink()
+    assert "node_groups.csv': it is an input" in error_of(*SIMULATE, "--until", "1m", "-o", ".")
+
+
+def test_schedule_protects_dumps_and_side_files():
+    Path("dump.json").write_text(json.dumps(dump(node("a"), pod("running", nodeName="a"), pod("pending"))))
+    assert "it is an input" in error_of("schedule", "--cluster", "dump.json", "-o", "dump.json")
+    k8slab.Cluster.from_kubernetes("dump.json").save("nodes.csv")
+    saved = [path.name for path in Path().glob("nodes.*")]
+    assert "nodes.bound.csv" in saved
+    for name in saved:
+        assert "it is an input" in error_of("schedule", *INPUTS, "-o", name)
+
+
+def test_schedule_protects_the_policy_file():
+    Path("profile.yaml").write_text("apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n")
+    assert "it is an input" in error_of("schedule", *INPUTS, "-p", "profile.yaml", "-o", "profile.yaml")
+
+
+def test_run_save_protects_inputs_but_a_data_set_can_be_saved_in_place():
+    with pytest.raises(OutputError, match="it is an input"):
+        load_scenario("s.toml").simulation.run("5m").save(".")
+    k8slab.Workload.load("pods.csv").save("pods.csv")
+    assert list(k8slab.Workload.load("pods.csv").names) == ["=1+1"]
+
+
+def test_rerun_can_be_saved_over_its_manifest():
+    succeeds(*COMPARE)
+    before = contents(Path())
+    inputs = k8slab.Cluster.load("nodes.csv"), k8slab.Workload.load("pods.csv")
+    k8slab.rerun("report/manifest.json", *inputs).save("report")
+    assert contents(Path()) == before
+
+
+@pytest.mark.usefixtures("must_not_run")
+def test_missing_pyarrow_is_reported_before_the_run(monkeypatch):
+    monkeypatch.setitem(sys.modules, "pyarrow", None)
+    monkeypatch.setitem(sys.modules, "fastparquet", None)
+    assert "needs pyarrow" in error_of(*SIMULATE, "--parquet")
+
+
+@pytest.mark.parametrize("command", [COMPARE, SIMULATE, REPRODUCE])
+def test_locked_folder_is_refused(command):
+    with OutputFolder("out"):
+        assert "another k8slab run is writing there" in error_of(*command, "-o", "out")
+
+
+@pytest.mark.parametrize(("command", "change"), [(COMPARE, "--seeds"), (SIMULATE, "--seed")])
+def test_failed_last_write_keeps_the_earlier_result(command, change):
+    succeeds(*command, "-o", "out")
+    before = contents(Path("out"))
+    with file_size_limit(len(before["report.html"]) - 1000):
+        result = CliRunner().invoke(app, [*command, change, "3", "-o", "out"])
+    assert result.stderr.splitlines()[-1] == f"error: cannot write 'out/report.html': {os.strerror(errno.EFBIG)}"
+    Path("out/runs.partial.csv").unlink(missing_ok=True)
+    assert contents(Path("out")) == before
+
+
+def test_result_of_another_command_is_replaced_and_other_files_stay():
+    Path("events.csv").write_text("mine")
+    succeeds(*COMPARE, "-o", ".")
+    before = contents(Path())
+    succeeds(*SIMULATE, "--parquet", "-o", ".")
+    assert {path.name for path in Path().glob("*.csv")} == {"nodes.csv", "pods.csv", "events.csv"}
+    succeeds(*COMPARE, "-o", ".")
+    assert contents(Path()) == before
+
+
+def test_ctrl_c_during_the_second_policy_saves_the_first_run(monkeypatch):
+    monkeypatch.setattr("k8slab.experiments.simulation_run.Run.counterfactual", raising(KeyboardInterrupt))
+    result = CliRunner().invoke(app, [*SIMULATE, "--against", "best-fit"])
+    assert result.exit_code == 2
+    assert "the frames of the finished run are saved" in result.stderr
+    assert pd.read_csv("simulation/pods.csv")["pod"].tolist() == ["'=1+1"]
+
+
+@pytest.mark.long
+def test_killed_comparison_keeps_the_earlier_result_and_releases_the_lock():
+    succeeds(*COMPARE)
+    before, log = contents(Path("report")), Path("report/runs.partial.csv")
+    with subprocess.Popen([sys.executable, "-m", "k8slab", *COMPARE, "-s", "10000"]) as process:
+        try:
+            while not (log.exists() and log.read_text().count("\n") > 2):
+                assert process.poll() is None
+                time.sleep(0.02)
+            assert "another k8slab run" in CliRunner().invoke(app, COMPARE).stderr
+        finally:
+            process.kill()
+    assert contents(Path("report"), hidden=False) == {**before, log.name: log.read_bytes()}
+    succeeds(*COMPARE)
+    assert contents(Path("report")) == before
+
+
+@pytest.mark.parametrize(
+    ("error", "message"),
+    [
+        (MemoryError, "error: out of memory."),
+        (EOFError("Ran out\nof input"), "error: unexpected EOFError: Ran out of input. Set K8SLAB_DEBUG=1"),
+        (RecursionError, "error: unexpected RecursionError."),
+        (OSError(errno.EIO, "I/O error"), "error: unexpected OSError: [Errno 5] I/O error."),
+        (OSError(errno.EIO, "I/O error", "a[red]:smile:"), "error: cannot use 'a[red]:smile:': I/O error"),
+    ],
+)
+def test_any_failure_ends_with_one_line(monkeypatch, error, message):
+    monkeypatch.setattr(k8slab.Simulation, "run", raising(error))
+    assert error_of(*SIMULATE).startswith(message)
+    monkeypatch.setenv("K8SLAB_DEBUG", "1")
+    assert "Traceback" in CliRunner().invoke(app, SIMULATE).stderr
+
+
+@pytest.mark.parametrize("command", [COMPARE, SIMULATE])
+def test_policy_name_is_printed_literally_in_any_encoding(command):
+    profile = {"schedulerName": "pack[red]:x:节"}
+    config = {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration"}
+    Path("profile.json").write_text(json.dumps({**config, "profiles": [profile]}))
+    result = CliRunner(charset="cp1252").invoke(app, [*command, "-p", "profile.json"])
+    assert result.exit_code == 0, result.output
+    assert result.stdout.count("pack[red]:x:\\u8282") == result.stdout.count("pack") > 0
+
+
+@pytest.mark.long
+def test_csv_on_stdout_is_utf8_under_cp1252(monkeypatch):
+    monkeypatch.setenv("PYTHONIOENCODING", "cp1252")
+    printed = subprocess.check_output([sys.executable, "-m", "k8slab", "schedule", *INPUTS], timeout=240)
+    succeeds("schedule", *INPUTS, "-o", "placement.csv")
+    assert printed == Path("placement.csv").read_bytes()
+    assert "'=1+1,节点" in printed.decode()
