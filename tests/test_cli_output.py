@@ -91,7 +91,7 @@ def test_simulate_protects_parquet_inputs_catalogues_and_the_scenario():
 
 
 def test_schedule_protects_dumps_and_side_files():
-    Path("dump.json").write_text(json.dumps(dump(node("a"), pod("running", nodeName="a"), pod("pending"))))
+    Path("dump.json").write_text(json.dumps(dump(node("a"), pod("running", on="a"), pod("new", phase="Pending"))))
     assert "it is an input" in error_of("schedule", "--cluster", "dump.json", "-o", "dump.json")
     k8slab.Cluster.from_kubernetes("dump.json").save("nodes.csv")
     saved = [path.name for path in Path().glob("nodes.*")]

@@ -125,3 +125,28 @@ def test_ctrl_c_ends_them_without_a_word(after_s, tmp_path):
     # As a terminal does: all processes of the session hear it.
     os.killpg(run.pid, signal.SIGINT)
     assert run.communicate(timeout=30) == ("stopped\n", "")
+
+
+BUSY_WORKERS = """
+import os
+from k8slab.experiments.side_by_side import side_by_side
+
+def work(_):
+    os.write(1, b"working\\n")
+    while True:
+        pass
+
+list(side_by_side(work, range(2), 2))
+"""
+
+
+def test_workers_exit_when_the_parent_is_killed():
+    command = [sys.executable, "-c", BUSY_WORKERS]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as parent:
+        assert [parent.stdout.readline() for _ in range(2)] == [b"working\n"] * 2
+        parent.kill()
+        try:
+            parent.communicate(timeout=60)  # the pipes close when the last process that inherited them has exited
+        except subprocess.TimeoutExpired:
+            os.killpg(parent.pid, signal.SIGKILL)
+            raise
