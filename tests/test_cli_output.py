@@ -32,7 +32,7 @@ REPRODUCE = ("reproduce", "fgd", "-p", "05-BestFit", "--seed", "42")
 def project(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    monkeypatch.setattr("k8slab.analysis.simulation_report.picture", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.analysis.simulation_report.picture", lambda *_: {"alt": "", "src": "x" * 100_000})
     Path("s.toml").write_text(SCENARIO)
     Path("nodes.csv").write_text("node,cpu,memory\n节点,4,8Gi\n", encoding="utf-8")
     Path("pods.csv").write_text("pod,cpu,memory,arrival_ns,duration_ns\n=1+1,1,1Gi,0,60000000000\n")
@@ -198,10 +198,10 @@ def test_any_failure_ends_with_one_line(monkeypatch, error, message):
 
 @pytest.mark.parametrize("command", [COMPARE, SIMULATE])
 def test_policy_name_is_printed_literally_in_any_encoding(command):
-    profile = {"schedulerName": "pack[red]:x:节"}
+    file = "pack[red]:x:节.json"
     config = {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration"}
-    Path("profile.json").write_text(json.dumps({**config, "profiles": [profile]}))
-    result = CliRunner(charset="cp1252").invoke(app, [*command, "-p", "profile.json"])
+    Path(file).write_text(json.dumps(config))
+    result = CliRunner(charset="cp1252").invoke(app, [*command, "-p", file])
     assert result.exit_code == 0, result.output
     assert result.stdout.count("pack[red]:x:\\u8282") == result.stdout.count("pack") > 0
 

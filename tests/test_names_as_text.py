@@ -65,8 +65,8 @@ def test_simulation_plots_and_report(inputs, tmp_path):
 
 
 def test_control_character_in_a_name_leaves_a_valid_picture(inputs):
-    placement = k8slab.schedule(*inputs[:2], inputs[2].renamed("a\x1bb"))
-    assert "a?b" in drawn_text(placement.plot.packing)
+    variants = k8slab.what_if(*inputs[:2], {"a\x1bb": {"policy": "best-fit"}})
+    assert "a?b" in drawn_text(variants.plot)
 
 
 def test_simulation_report_lists_each_input_notice_once(inputs, tmp_path):

@@ -59,6 +59,8 @@ def svg(draw: Draw, height: float, title: str = "") -> bytes:
 
 def _svg_bytes(figure: Figure) -> bytes:
     """Draw text as outlines. If matplotlib's font lacks a character of a name, leave the text to the browser."""
+    for label in figure.texts:
+        label.set_parse_math(False)
     with warnings.catch_warnings():
         warnings.filterwarnings("error", _MISSING_GLYPH)
         try:

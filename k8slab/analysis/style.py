@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
+from matplotlib.category import StrCategoryFormatter
 from matplotlib.text import Text
 from matplotlib.ticker import FixedFormatter, FuncFormatter, MaxNLocator
 
@@ -113,8 +114,9 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     show_literally(*(child for child in ax.get_children() if isinstance(child, Text)))
     for axis in (ax.xaxis, ax.yaxis):
         show_literally(axis.label)
-        if isinstance(axis.get_major_formatter(), FixedFormatter | FuncFormatter):  # logarithmic axes need mathtext
-            show_literally(*(tick.label1 for tick in axis.majorTicks))
+        # Only these formatters show names. A logarithmic axis needs formulas for its exponents.
+        if isinstance(axis.get_major_formatter(), FixedFormatter | FuncFormatter | StrCategoryFormatter):
+            show_literally(*(tick.label1 for tick in axis.get_major_ticks()))
     return ax
 
 
