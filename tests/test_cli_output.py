@@ -90,6 +90,12 @@ def test_simulate_protects_parquet_inputs_catalogues_and_the_scenario():
     assert "node_groups.csv': it is an input" in error_of(*SIMULATE, "--until", "1m", "-o", ".")
 
 
+@pytest.mark.usefixtures("must_not_run")
+def test_simulate_keeps_tables_that_belong_to_another_scenario():
+    Path("s.toml").write_text('until = "5m"\n[cluster]\nnodes = 2\n')
+    assert "'pods.csv': it exists and is not part of an earlier result" in error_of(*SIMULATE, "-o", ".")
+
+
 def test_schedule_protects_dumps_and_side_files():
     Path("dump.json").write_text(json.dumps(dump(node("a"), pod("running", on="a"), pod("new", phase="Pending"))))
     assert "it is an input" in error_of("schedule", "--cluster", "dump.json", "-o", "dump.json")

@@ -92,6 +92,17 @@ def test_failed_write_names_the_file_and_keeps_the_old_result(folder):
     assert contents(folder) == OLD
 
 
+@pytest.mark.parametrize("plan", ["", "[1, 2]", '[[], ["../outside"]]'])
+def test_damaged_staging_folder_is_reported_and_deletes_nothing(folder, tmp_path, plan):
+    (folder / ".k8slab.tmp" / "current").mkdir(parents=True)
+    (folder / ".k8slab.tmp" / "plan.json").write_text(plan)
+    (tmp_path / "outside").write_text("mine")
+    before = contents(tmp_path)
+    with pytest.raises(OutputError, match="is damaged"), OutputFolder(folder):
+        pass
+    assert contents(tmp_path) == before
+
+
 def test_log_keeps_only_whole_lines(tmp_path):
     log = AppendLog(tmp_path / "runs.csv", "head\n")
     log.append("row\n")

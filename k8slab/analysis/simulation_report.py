@@ -28,7 +28,7 @@ def render(run: Run, against: Counterfactual | None = None) -> str:
         title=f"{format_duration(run.until_ns)} of {run.nodes_text()} under {setup.policy.name}",
         answer=run.answer(),
         facts=_facts(run),
-        notices=_notices(setup),
+        notices=run.notices,
         sections=_sections(run),
         columns=[setup.policy.name] + ([against.other.simulation.policy.name, "difference"] if against else []),
         rows=_rows(run, against),
@@ -39,12 +39,6 @@ def render(run: Run, against: Counterfactual | None = None) -> str:
         parts=_parts(setup),
         policy=f"{setup.policy.name}: {setup.policy.summary}",
     )
-
-
-def _notices(setup: Simulation) -> list[str]:
-    """The distinct notices of all inputs, including the workloads that pod streams draw from."""
-    inputs = [setup.cluster, *setup.parts, *(getattr(part, "pods", None) for part in setup.parts)]
-    return list(dict.fromkeys(notice.message for source in inputs for notice in getattr(source, "notices", ())))
 
 
 def _facts(run: Run) -> list[tuple[str, str]]:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from k8slab.cli.console import say
+from k8slab.errors import OutputError
 from k8slab.files.csv_writer import csv_line
 from k8slab.files.output import AppendLog, OutputFolder
 
@@ -33,10 +34,18 @@ def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str
 
 
 @contextmanager
-def result_folder(folder: Path, names: Iterable[str]) -> Iterator[OutputFolder]:
+def result_folder(folder: Path, names: Sequence[str]) -> Iterator[OutputFolder]:
     """Check and lock the folder for a run. The commit also deletes the remaining files of an earlier result."""
     with OutputFolder(folder, names) as output:
-        output.remove(*_earlier_files(folder))
+        earlier = _earlier_files(folder)
+        for name in names:
+            # Users give their own data sets these names, and this run need not have read them.
+            if name.startswith(("nodes.", "pods.")) and name not in earlier and (folder / name).exists():
+                raise OutputError(
+                    f"cannot write {str(folder / name)!r}: it exists and is not part of an earlier result. "
+                    "Move it, or choose another output folder"
+                )
+        output.remove(*earlier)
         yield output
 
 
@@ -72,7 +81,7 @@ class RunLog:
         self.count += 1
 
 
-def _earlier_files(folder: Path) -> Iterable[str]:
+def _earlier_files(folder: Path) -> Sequence[str]:
     """The files of the result that the folder's manifest describes. Without a manifest, all files are the user's."""
     try:
         manifest = json.loads((folder / "manifest.json").read_bytes())

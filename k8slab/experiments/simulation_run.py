@@ -13,12 +13,15 @@ import numpy as np
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
 from k8slab.domain.resources import PODS
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
 from k8slab.extras import install_hint
 from k8slab.files.csv_writer import csv_bytes
 from k8slab.files.output import OutputFolder, write_text
+from k8slab.policies.routing import missing_profile_notices
+from k8slab.simulation.workloads import pods_by_scheduler
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -290,6 +293,14 @@ class Run:
         ready = self._history.ready_nodes
         counts = ready.value_at(np.unique(np.append(0, ready.at_ns)))
         return f"{int(counts.min()):,} to {int(counts.max()):,} nodes"
+
+    @property
+    def notices(self) -> tuple[Notice, ...]:
+        """The parts of the input that were skipped, changed or are not modeled, each listed once."""
+        setup = self.simulation
+        inputs = [setup.cluster, *setup.parts, *(getattr(part, "pods", None) for part in setup.parts)]
+        found = [notice for source in inputs for notice in getattr(source, "notices", ())]
+        return tuple(dict.fromkeys([*found, *missing_profile_notices(setup.policy, pods_by_scheduler(setup.parts))]))
 
     def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
         """Write the report: one HTML file that needs no other. OutputError if it can't be written.

@@ -95,8 +95,8 @@ class OutputFolder:
             path = self.folder / name
             with _reporting(_writing(path, self._what)):
                 _check_destination(path, protect_inputs=self._protect_inputs)
-                if path.parent.exists() and path.parent.stat().st_dev != self.folder.stat().st_dev:
-                    raise OSError("its folder is on another file system than the rest of the result")
+                if not path.parent.resolve().is_relative_to(self._real_folder):
+                    raise OSError(f"{path.parent.name!r} links to a place outside the output folder. Remove the link")
 
     @contextmanager
     def file(self, name: str) -> Iterator[Path]:

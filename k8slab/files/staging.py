@@ -64,7 +64,7 @@ class StagingArea:
     def clean_up(self) -> None:
         """Complete or undo an interrupted commit, and delete the staging folder."""
         if os.path.lexists(self._current):
-            written, removed = json.loads(self._plan.read_text(encoding="utf-8"))
+            written, removed = self._read_plan()
             linked = self._current.is_symlink()
             for name in (*written, *removed):
                 source, destination = self._current / name, self._folder / name
@@ -77,6 +77,14 @@ class StagingArea:
             self._current.rename(self._root / "done")  # `current` must never outlive the plan
         if self._root.exists():
             shutil.rmtree(self._root)
+
+    def _read_plan(self) -> tuple[list[str], list[str]]:
+        with suppress(FileNotFoundError, ValueError, TypeError):
+            written, removed = json.loads(self._plan.read_bytes())
+            # The folder may be a copy from elsewhere, so its plan must not reach outside it.
+            if all((self._folder / name).parent.resolve().is_relative_to(self._folder) for name in written + removed):
+                return written, removed
+        raise OSError(f"{str(self._root)!r}, left by an interrupted run, is damaged. Move it away and try again")
 
     def _switch(self, names: Sequence[str]) -> None:
         if not self._link_old_files(names):
