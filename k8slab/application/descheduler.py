@@ -257,7 +257,7 @@ class Descheduler:
         """Whether one of these nodes, bool[N], but its own has room for a pod."""
         state, fits = self._state, self._fits
         pod_class = int(fits.class_of(np.array([row]))[0])
-        others = nodes & fits.is_open() & fits.on_node()[pod_class]
+        others = nodes & fits.is_open() & fits.on_node()[pod_class] & fits.has_devices(row)
         others[state.pod_node[row]] = False
         request = fits.request[pod_class][:, None]
         room = (request <= state.allocatable - state.requested) | (request == 0)

@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes32, Ints, NodeColumns, PodColumns, with_room
+from k8slab.domain.devices import asked_units
 from k8slab.domain.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_template import NodeTemplate, columns_of
@@ -18,7 +19,9 @@ from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 from k8slab.domain.taints import avoided, disliked, unwelcome
 from k8slab.policies.compiled import allowed_nodes, grouped, is_static
 from k8slab.policies.descriptions import description, is_blind
-from k8slab.policies.plugins import InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
+from k8slab.policies.feasibility import gpu_feasible, tracks_devices
+from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 
 Mask = npt.NDArray[np.bool_]
@@ -86,6 +89,17 @@ class Fits:
         """Whether one of these is `relational`."""
         return bool(np.count_nonzero(self.relational) and np.count_nonzero(self.relational[classes]))
 
+    def needs_devices(self, requests: Ints) -> Mask:
+        """Return which of these requests, int64[n, R], must be checked against single GPU devices."""
+        return (asked_units(self._state.schema.names, requests) > 0) & tracks_devices(self._policy)
+
+    def has_devices(self, pod_row: int) -> Mask:
+        """Return which nodes, bool[N], have free GPU devices for a pod now."""
+        state, rows = self._state, np.array([pod_row])
+        if not self.needs_devices(state.pod_request[rows])[0]:
+            return np.ones(state.node_count, dtype=np.bool_)
+        return gpu_feasible(self._policy, state.node_columns(), state.pod_columns(rows))
+
     def heed(self, done: Record) -> None:
         """Take note of what was done to the state: nodes may be described otherwise, pods be of another class."""
         verbs = done.verb.tobytes()
@@ -133,7 +147,7 @@ class Fits:
             return
         pods = self._state.pod_columns(rows)
         profiles = self._policy.profile_indices(pods)
-        keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes, profiles])
+        keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)])
         where, first = grouped(keys)
         numbers, new = [], []
         for key, place in zip(map(tuple, keys[first].tolist()), first.tolist(), strict=True):
@@ -154,6 +168,7 @@ class Fits:
         self._spreading = self._spreading or any(_keeps_others_away(spec) for spec in specs)
         odd = self._odd_policy or self._spreading
         elsewhere = np.array([odd or _looks_elsewhere(spec) for spec in specs], dtype=np.bool_)
+        elsewhere |= self.needs_devices(pods.requests)
         self.relational = np.concatenate([self.relational | odd, elsewhere | self._relaxes(pods)])
         self.request = np.concatenate([self.request, pods.requests])
         static = self._static(self._columns, sample)
@@ -229,7 +244,7 @@ class Fits:
 def _is_known(item: object) -> bool:
     if isinstance(item, NodeResourcesFit):
         return not (item.ignored or item.ignored_groups)
-    return is_static(item) or type(item) in (NodePorts, PodTopologySpread, InterPodAffinity)
+    return is_static(item) or type(item) in (NodePorts, PodTopologySpread, InterPodAffinity, GpuDeviceFit)
 
 
 def _keeps_others_away(spec: PodSpec) -> bool:

@@ -16,6 +16,7 @@ from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.policies import Policy
 from k8slab.policies.compiled import allowed_nodes
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.preempting import knows_rules
 from k8slab.policies.snapshot import Mask, Snapshot, alike, numbered
 from k8slab.policies.victims import Found, Victims, without_pods
@@ -167,7 +168,7 @@ class Preemptor:
             return ~may
         there, pods = np.flatnonzero(state.pod_node >= 0), state.pod_columns(pod_rows)
         profiles = self._policy.profile_indices(pods)
-        kind, first = numbered([pods.priority, pods.tolerations.codes, pods.specs.codes, profiles])
+        kind, first = numbered([pods.priority, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)])
         for number, pod in enumerate(first.tolist()):
             same = np.flatnonzero(kind == number)
             go = there[state.pod_priority[there] < pods.priority[pod]]

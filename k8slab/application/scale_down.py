@@ -34,6 +34,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.moving import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
+from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.policy import Policy
 from k8slab.policies.trying import without_node
 
@@ -257,18 +258,22 @@ class ScaleDown:
         state = self._state
         gone = np.zeros(state.node_count, dtype=np.bool_)
         gone[self._gone()] = True
+        moved = rows[:0]
         for place, node in enumerate(candidates.tolist()):
             mine = rows[turn == place]
             asked = guards[:, turn == place].sum(axis=1)
             goes[place] &= not ((asked > 0) & (allowed < 1)).any()
             if goes[place] and len(mine):
                 columns = without_node(self._snapshot.node_columns(), node, gone)
-                pods = np.concatenate([kept.pods[kept.nodes != node], mine])
+                pods = np.concatenate([kept.pods[kept.nodes != node], moved, mine])
                 found = self._policy.place(columns, state.pod_columns(pods)).node_rows
                 goes[place] = (found >= 0).all()
             if goes[place]:
                 gone[node] = True
                 allowed -= asked
+                if tracks_devices(self._policy):
+                    # Two nodes must not both count on the same free device.
+                    moved = np.concatenate([moved, mine[~np.isin(mine, kept.pods)]])
         return goes
 
     # -- who may go now ---------------------------------------------------------------------

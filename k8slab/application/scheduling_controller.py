@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
 import numpy.typing as npt
@@ -39,6 +39,14 @@ class PlacerPort(Protocol):
 
     def forget(self, pod_rows: Ints) -> None:
         """These, which were placed last, won't be bound: it is as if nobody had asked for them."""
+
+
+@runtime_checkable
+class DeviceChooser(Protocol):
+    """A placer that also chooses each pod's GPU devices."""
+
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
 
 
 class Waiting:
@@ -123,6 +131,7 @@ class SchedulingController:
         self.may_ever_help: Callable[[Ints], Mask] | None = None
         self._state = state
         self._placer = placer
+        self._chooser = placer if isinstance(placer, DeviceChooser) else None
         self._sink = sink
         self._backoff = backoff if backoff is not None else Backoff()
         self._force = force
@@ -340,7 +349,7 @@ class SchedulingController:
                 nodes[ask] = self._placer.place(rows[ask])
         placed = nodes >= 0
         if np.count_nonzero(placed) == len(rows):
-            self._state.bind(rows, nodes, force=self._force)
+            self._bind(rows, nodes)
             return len(rows)
         first = 0
         for stop in self._turns(rows, placed):
@@ -350,6 +359,10 @@ class SchedulingController:
                 return stop
             first = stop
         return len(rows)
+
+    def _bind(self, rows: Ints, nodes: Ints) -> None:
+        devices = None if self._chooser is None else self._chooser.devices(rows)
+        self._state.bind(rows, nodes, devices=devices, force=self._force)
 
     def _turns(self, rows: Ints, placed: Mask) -> list[int]:
         """Where to stop and help those before: ahead of who got a node behind one that may be helped; at the end."""
@@ -364,7 +377,7 @@ class SchedulingController:
         """Bind those that have a node and let the others wait; whether something was done for these."""
         placed = nodes >= 0
         if np.count_nonzero(placed):
-            self._state.bind(rows[placed], nodes[placed], force=self._force)
+            self._bind(rows[placed], nodes[placed])
         if np.count_nonzero(placed) == len(rows):
             return False
         self._wait(rows[~placed], refusals[~placed] + 1, now_ns)

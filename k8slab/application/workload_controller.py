@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.application.admission import Admission, Verdict
 from k8slab.application.calendar import Rank
@@ -101,6 +102,8 @@ class WorkloadController:
         *,
         born: Callable[[Ints, int], None] | None = None,
     ) -> None:
+        # Returns the nodes, bool[N], whose GPUs can run the pod of a DaemonSet.
+        self.daemon_filter: Callable[[WorkloadSpec], npt.NDArray[np.bool_]] | None = None
         self._state = state
         self._sink = sink
         self._born = born
@@ -460,6 +463,8 @@ class WorkloadController:
         bare = bare[[spec.covers(state.node_taints(node)) for node in bare.tolist()]]
         free = self._free(bare, spec.priority)
         fits = ((request[:, None] <= free) | (request[:, None] == 0)).all(axis=0)
+        if self.daemon_filter is not None and fits.any():
+            fits &= self.daemon_filter(replace(spec, request=request))[bare]
         self._remove(owner, active[state.pod_node[active] < 0])
         if fits.any():
             there = bare[fits]

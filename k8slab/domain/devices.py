@@ -140,6 +140,43 @@ def device_capacity(names: Sequence[str], allocatable: Ints) -> Ints:
     return np.where(np.arange(int(count.max(initial=0))) < count[:, None], each[:, None], 0).astype(np.int64)
 
 
+def tracked_devices(names: Sequence[str], allocatable: Ints) -> tuple[Ints, Ints]:
+    """Return the capacity of each device, int64[N, D] with D >= 1, and each node's device size, int64[N].
+
+    The size is -1 for a node whose GPU resources do not describe one set of up to MOST_DEVICES devices.
+    Only the node's totals limit its pods.
+    """
+    found = device_capacity(names, allocatable)
+    capacity = found if found.shape[1] else np.zeros((len(found), 1), dtype=np.int64)
+    if GPU_MEMORY in names:
+        capacity[(allocatable[names.index(GPU_MEMORY)] > 0) & (milli_units(names) @ allocatable > 0)] = 0
+    return capacity, np.where((capacity[:, 0] == 0) & (asked_units(names, allocatable.T) > 0), -1, capacity[:, 0])
+
+
+def request_limits(free: Ints, size: Ints) -> Ints:
+    """Return the largest request, int64[N], that fits each node: all idle devices, or else part of one device.
+
+    >>> request_limits(np.array([[1000, 1000, 300], [400, 600, 0]]), np.array([1000, 1000])).tolist()
+    [2000, 600]
+    """
+    idle = (free == size[:, None]).sum(axis=1) * size
+    return np.where(size < 0, np.iinfo(np.int64).max, np.maximum(idle, free.max(axis=1, initial=0)))
+
+
+def default_allocation(free: Ints, want: int) -> Ints:
+    """Return the units, int64[D], that a request takes: the fullest device that holds it, or else the emptiest ones.
+
+    >>> [default_allocation(np.array([1000, 600, 1000]), want).tolist() for want in (500, 2000)]
+    [[0, 500, 0], [1000, 0, 1000]]
+    """
+    enough = np.flatnonzero(free >= want)
+    if not len(enough):
+        return idlest(free, want)
+    taken = np.zeros_like(free)
+    taken[enough[np.argmin(free[enough])]] = want
+    return taken
+
+
 def fullest(free: Ints, capacity: Ints, want: int) -> Ints | None:
     """Which units a pod takes of each device, int64[D], by the default rule; None where none will do.
 

@@ -17,7 +17,9 @@ from k8slab.domain.selectors import selects
 from k8slab.policies.gpu_shapes import accepted
 from k8slab.policies.plugins import (
     Decision,
+    GpuDeviceFit,
     GpuDevices,
+    GpuModelFit,
     InterPodAffinity,
     NodeAffinity,
     NodeName,
@@ -38,7 +40,7 @@ P = TypeVar("P")
 
 SHIPPED: Final = (
     NodeUnschedulable, NodeName, TaintToleration, NodeAffinity, NodePorts, NodeResourcesFit, PodTopologySpread,
-    InterPodAffinity, GpuDevices,
+    InterPodAffinity, GpuDevices, GpuDeviceFit, GpuModelFit,
 )  # fmt: skip
 _SHOWN: Final = 3
 # Taints by which a node's state is known: whoever lifts them mends the node.
@@ -149,7 +151,7 @@ class Constraints:
     def _amounts(self) -> Iterator[Constraint]:
         if self._filter(NodePorts):
             yield from map(_port, self._spec.ports)
-        if self._filter(NodeResourcesFit) or self._filter(GpuDevices):
+        if self._filter(NodeResourcesFit) or self._filter(GpuDeviceFit):
             for name, asked in zip(self._nodes.schema.names, self._pods.requests[0].tolist(), strict=True):
                 if asked > 0:
                     kind, told = ("pods", "the node allowed") if name == PODS else ("request", "it asked for")
@@ -158,7 +160,7 @@ class Constraints:
     def _models(self) -> Iterator[Constraint]:
         asked = int(self._pods.requests[0] @ milli_units(self._nodes.schema.names))
         models = accepted((self._pods.labels.get(SPEC_LABEL) or Codes.none(1))[0] or "") if asked else []
-        if models and self._filter(GpuDevices) is not None:
+        if models and (self._filter(GpuDevices) or self._filter(GpuModelFit)):
             yield Constraint("gpu model", True, "|".join(models), f"it accepted other GPUs than {joined(models)}")
 
     def _about_pods(self) -> Iterator[Constraint]:

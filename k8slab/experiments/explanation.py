@@ -65,7 +65,7 @@ class Explanation:
         from k8slab.experiments.smallest_change import smallest_change_on
 
         snapshot = placement.snapshot(number)
-        profile = placement.policy.for_pod(snapshot.pods, row)
+        profile = placement.effective_policy.for_pod(snapshot.pods, row)
         judged = profile.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
         found = _preemption(placement, snapshot, row, judged)
         lost = lost_to(placement, row)
@@ -81,7 +81,7 @@ class Explanation:
         second = int(np.argmax(others)) if np.isfinite(others).any() else -1
         return cls(
             pod=placement.workload.names[row],
-            policy=profile.name + ("" if profile is placement.policy else f" (profile {profile.scheduler_name})"),
+            policy=profile.name + ("" if len(placement.policy.profiles) == 1 else f" (profile {profile.scheduler_name})"),
             frame=_frame(judged, names.to_array()),
             chosen=names[node] if node >= 0 else None,
             runner_up=names[second] if second >= 0 else None,
@@ -162,7 +162,7 @@ def _preemption(placement: Placement, snapshot: Snapshot, row: int, judged: Eval
     """What the policy's post_filter made of it; None if it wasn't asked."""
     if judged.chosen >= 0 or judged.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
         return None
-    return placement.policy.preempt(snapshot, row, judged, seed=placement.seed, ties=placement.ties)
+    return placement.effective_policy.preempt(snapshot, row, judged, seed=placement.seed, ties=placement.ties)
 
 
 def _frame(judged: Evaluation, names: Any) -> pd.DataFrame:

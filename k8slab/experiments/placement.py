@@ -20,6 +20,8 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.retrace import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
+from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Eviction, check_seed, check_ties
 from k8slab.policies.preemption import use_budgets
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
@@ -46,6 +48,7 @@ def schedule(
     departures: npt.ArrayLike | None = None,
     path: Path | None = None,
     progress: bool | Callable[[int], None] = True,
+    gpu_model: GpuModel = "devices",
 ) -> Placement:
     """Place a workload's pods one after another on a cluster; gives the Placement.
 
@@ -58,6 +61,8 @@ def schedule(
     path     : "tree", "groups", "scan" or "stepwise"; None for the fastest that can. All decide alike.
     progress : whether to show how far it is once it has lasted two seconds, in a terminal or notebook; or a
                function that is called now and then with how many pods were decided
+    gpu_model : "devices": under every policy, a GPU share must fit one device, of a model that the pod accepts.
+               "pooled": only each node's GPU total counts, which allows placements that cannot run
 
     A pod that no node can take stays unplaced: that is a result, see `unschedulable()`. Each pod is tried once, also
     one that had to go for another later: `Simulation` has the queue in which they would be tried again.
@@ -80,6 +85,7 @@ def schedule(
     check_inputs(cluster, workload)
     chosen = as_policy(policy)
     seed = check_seed(seed)
+    gpu_model = check_gpu_model(gpu_model)
     rule = chosen.ties if ties is None else check_ties(ties)
     if not len(cluster):
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
@@ -91,7 +97,7 @@ def schedule(
         report = progress if callable(progress) else bar.reach
         return place_columns(
             cluster, workload, chosen, columns(cluster, workload, arrival),
-            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, leave=leave,
+            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, leave=leave, gpu_model=gpu_model,
         )  # fmt: skip
 
 
@@ -108,6 +114,7 @@ def place_columns(
     progress: Callable[[int], None],
     leave: Ints | None = None,
     beside: int = 0,
+    gpu_model: GpuModel = "devices",
 ) -> Placement:
     """`schedule` with its arguments checked, and with the columns made: they may serve many, at a time too.
 
@@ -116,7 +123,7 @@ def place_columns(
     nodes, pods = given
     in_turn = leave if leave is None or arrival is None else leave[arrival]
     began = time.perf_counter()
-    decisions = policy.place(
+    decisions = effective_policy(policy, gpu_model, cluster, workload).place(
         nodes, pods, seed=seed, ties=ties, path=path, progress=progress, departures=in_turn, beside=beside
     )
     seconds = time.perf_counter() - began
@@ -129,7 +136,7 @@ def place_columns(
     node_rows.setflags(write=False)
     return Placement(
         cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
-        decisions.starts, leave, decisions.given_up,
+        decisions.starts, leave, decisions.given_up, gpu_model,
     )  # fmt: skip
 
 
@@ -224,10 +231,11 @@ class Placement:
     evictions : pods that had to go for more important ones: rows of the workload, or of the cluster's
                 bound pods; `by` is the number at which the pod arrived that they made room for
     starts    : int64[P]  by arrival: where the search among the nodes began; None unless the policy samples them
-    devices   : int64[P, D]  milli that each pod has of its node's GPUs; None unless the policy tells them apart
+    devices   : int64[P, D]  units that each pod holds of its node's GPUs; None if devices were not tracked
     departures : int64[P]  by the workload's row: how many pods had arrived when it left, -1 if it stayed; None
                 if all stayed
     given_up  : the numbers at which pods arrived that fitted nowhere, and lost the promise of a node by that
+    gpu_model : "devices" or "pooled"; see `schedule`
     """
 
     cluster: Cluster
@@ -244,6 +252,16 @@ class Placement:
     starts: Ints | None = None
     departures: Ints | None = None
     given_up: tuple[int, ...] = ()
+    # Placements that were pickled without this field used the pooled model.
+    gpu_model: GpuModel = "pooled"
+
+    @cached_property
+    def effective_policy(self) -> Policy:
+        """The policy with the GPU filters that the cluster and the workload need."""
+        return self._effective(self.policy)
+
+    def _effective(self, policy: Policy) -> Policy:
+        return effective_policy(policy, self.gpu_model, self.cluster, self.workload)
 
     # -- numbers -------------------------------------------------------------
 
@@ -360,16 +378,19 @@ class Placement:
         pods = self._pods
         # Pods that ask the same but may go elsewhere fail for reasons of their own.
         kinds = [pods.specs.codes[failed], pods.tolerations.codes[failed], self.policy.profile_indices(pods)[failed]]
+        kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
         shapes, first, counts = _distinct(np.column_stack([pods.requests[failed], *kinds]))
         rows, schema = failed[first], self.schema
         arrival = self._arrival_of[rows]
+        # With devices, each `evaluate` would replay the run from its start.
+        evaluations = map(self.evaluate, arrival.tolist()) if self.devices is None else self.replay(arrival.tolist())
         frame = pd.DataFrame(
             {
                 "unplaced": counts,
                 "first_pod": self.workload.names.take(rows).to_array(),
                 "first_arrival": arrival,
                 **{c: shapes[:, r] for r, c in enumerate(schema.columns) if schema.names[r] != PODS},
-                "message": np.array([self.evaluate(number).message() for number in arrival.tolist()], dtype=object),
+                "message": np.array([judged.message() for judged in evaluations], dtype=object),
             }
         )
         return frame.sort_values(["unplaced", "first_arrival"], ascending=[False, True], ignore_index=True)
@@ -394,7 +415,7 @@ class Placement:
 
     def evaluate(self, arrival: int, policy: Policy | None = None) -> Evaluation:
         """The decision on the pod that arrived as number `arrival`, made again plug-in by plug-in."""
-        chosen = self.policy if policy is None else policy
+        chosen = self.effective_policy if policy is None else self._effective(policy)
         return chosen.judge(
             self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties
         )
@@ -412,7 +433,7 @@ class Placement:
             known = number
             snapshot = retrace.before(number)
             snapshot.search_start = self._start_of(number)
-            yield self.policy.judge(snapshot, int(self.arrival[number]), seed=self.seed, ties=self.ties)
+            yield self.effective_policy.judge(snapshot, int(self.arrival[number]), seed=self.seed, ties=self.ties)
 
     @cached_property
     def first_rows(self) -> Ints:
@@ -436,7 +457,7 @@ class Placement:
         return 0 if self.starts is None or number >= len(self) else int(self.starts[number])
 
     def _empty(self, policy: Policy) -> Snapshot:
-        snapshot = policy.snapshot(self._nodes, self._pods)
+        snapshot = self._effective(policy).snapshot(self._nodes, self._pods)
         snapshot.seed = self.seed
         return snapshot
 
@@ -471,6 +492,7 @@ class Placement:
             "policy": self.policy.arguments(),
             "seed": self.seed,
             "ties": self.ties,
+            "gpu_model": self.gpu_model,
             "order": None if self.order is None else self.order.tolist(),
             "departures": None if self.departures is None else self.departures.tolist(),
         }

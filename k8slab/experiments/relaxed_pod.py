@@ -11,13 +11,14 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Ints, Names, NodeColumns, PlacedPods, PodColumns, Toleration
-from k8slab.domain.devices import SPEC_LABEL, WHOLE, Held, milli_units
+from k8slab.domain.devices import GPU_MEMORY, SPEC_LABEL, WHOLE, Held, milli_units
 from k8slab.domain.pod_spec import PodSpec, PodTerm, SpreadConstraint
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selector_mask
 from k8slab.experiments.constraints import SHIPPED, Constraint, Constraints, Lifted
 from k8slab.policies.filtering import Filtering
-from k8slab.policies.plugins import Decision, Filter, GpuDevices, NodeAffinity, PodTopologySpread
+from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, NodeAffinity, PodTopologySpread
+from k8slab.policies.plugins.gpu_fit import has_accepted_model
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ class RelaxedPod:
         found = {item: np.flatnonzero(self.nodes.alive & ~self.verdict(self._every - {item})) for item in alone}
         for item in self.constraints.of_kind("gpu model"):
             # Where no GPU has anything free the pod asks none, once it asks for no more than that.
-            refused = self._room_for_gpus & ~self._snapshot.devices.accepted(0)
+            refused = self._room_for_gpus & ~has_accepted_model(self.nodes, self.pods, 0)
             found[item] = np.flatnonzero(self.nodes.alive & refused)
         return found | self.constraints.rows
 
@@ -111,7 +112,8 @@ class RelaxedPod:
     @cached_property
     def _snapshot(self) -> Snapshot:
         """The cluster with its GPU devices, if the policy tells them apart."""
-        return Snapshot(self.nodes, self.pods, [item for item in self._policy.filters if isinstance(item, GpuDevices)])
+        filters = [item for item in self._policy.filters if isinstance(item, GpuDeviceFit)]
+        return Snapshot(self.nodes, self.pods, filters)
 
     @property
     def _room_for_gpus(self) -> Mask:
@@ -253,6 +255,8 @@ def _free_now(snapshot: Snapshot) -> Ints:
                 free[row] = np.minimum(free[row], snapshot.devices.most(0) // unit)
                 # Several GPUs are taken whole, also where usage that no pod explains leaves part of one.
                 free[row] -= np.where(free[row] > WHOLE // unit, free[row] % (WHOLE // unit), 0)
+            elif snapshot.nodes.schema.names[row] == GPU_MEMORY:
+                free[row] = np.minimum(free[row], snapshot.devices.most(0))
     return np.asarray(free)
 
 

@@ -22,6 +22,8 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.feasibility import GpuConstraints, GpuModel, check_gpu_model
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.trying import filters_only, without_node
 from k8slab.units import counted
 
@@ -43,6 +45,7 @@ def removable_nodes(
     bare_pods_move: bool = False,
     scoring: bool = False,
     progress: bool = True,
+    gpu_model: GpuModel = "devices",
 ) -> RemovableNodes:
     """What if a node went, for each node by itself, the others as they are?
 
@@ -50,6 +53,7 @@ def removable_nodes(
     policy         : whose filters say where a pod may go
     bare_pods_move : pods that nobody would make anew move too; else they hold their node
     scoring        : pods go where the policy would put them, not to the first node that fits
+    gpu_model      : "devices" or "pooled", as in `schedule`
 
     Pods of daemon sets and static pods go with their node. The pods of one node are moved one after another in the
     order they were bound, and go to no node that isn't ready. Budgets are those of the source's objects. Raises
@@ -57,6 +61,9 @@ def removable_nodes(
     """
     state = _state_of(source)
     chosen = filters_only(as_policy(policy), scoring=scoring)
+    if check_gpu_model(gpu_model) == "devices":
+        running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
+        chosen = GpuConstraints.of(state.node_columns().labels, [running]).applied_to(chosen)
     asking = _Asking(state, chosen, bare_block=not bare_pods_move)
     with progress_bar("nodes that could go", state.node_count, show=progress) as bar:
         return asking.answer(bar.advance)
@@ -240,13 +247,19 @@ class _Asking:
         others = fits.is_open() & fits.on_node()[pod_class]
         others[node] = False
         if not others.any():
-            return AFFINITY, "no other node that its tolerations, selectors and affinity allow"
+            has_model = model_codes(state.pod_columns(self._rows[place : place + 1]))[0] >= 0
+            rules = "selectors, affinity and GPU models" if has_model else "selectors and affinity"
+            return AFFINITY, f"no other node that its tolerations, {rules} allow"
         request = fits.request[pod_class]
         asks = request > 0
         free = (state.allocatable - state.requested)[:, others]
         fitting = free >= request[:, None]
         if fitting[asks].all(axis=0).any():
-            if fits.relational[pod_class]:
+            row = self._rows[place : place + 1]
+            if not (fitting[asks].all(axis=0) & fits.has_devices(int(row[0]))[others]).any():
+                return ROOM, "no other node has enough free GPU devices"
+            only_devices = fits.needs_devices(request[None])[0] and state.plain(row)[0]
+            if fits.relational[pod_class] and not only_devices:
                 return AFFINITY, "the rules about other pods leave no other node"
             return ROOM, "the room is taken by other pods of this node"
         for row, name in enumerate(state.schema.names):

@@ -45,7 +45,7 @@ AUTOSCALERS: Final[dict[str, str]] = {
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
-TOP: Final = ("seed", "until", "policy", "cluster", "trace", "stream", *WORKLOADS,
+TOP: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store")  # fmt: skip
 
 
@@ -115,6 +115,7 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
         namespaces=namespaces,
         priority_classes=classes,
         seed=settings.get("seed", 0),
+        gpu_model=settings.get("gpu_model", "devices"),
     )  # fmt: skip
     # What only its beginning tells, such as an autoscaler of a deployment that isn't there, with the file's name.
     reader.checked("", simulation.check)

@@ -16,6 +16,7 @@ from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.routing import missing_profile_notices
 from k8slab.simulation.workloads import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
@@ -49,6 +50,7 @@ class Simulation:
     namespaces  : k8slab.simulation.namespaces.Namespace, whose quotas and limits every pod that enters must pass
     priority_classes : name -> value, for quotas of the scope PriorityClass
     seed        : everything random is a function of it
+    gpu_model   : "devices" or "pooled", as in `schedule`; applies to the scheduler and to the node autoscalers
 
     Raises InputError for what can't be simulated.
 
@@ -57,6 +59,9 @@ class Simulation:
     >>> k8slab.Simulation(cluster, k8slab.Workload.synthetic(pods=20)).run(until="1h")
     <Run kube-default: 1h of 3 nodes, 20 pods arrived>
     """
+
+    # Simulations that were pickled without this attribute used the pooled model.
+    gpu_model: GpuModel = "pooled"
 
     def __init__(
         self,
@@ -71,6 +76,7 @@ class Simulation:
         namespaces: Sequence[Namespace] = (),
         priority_classes: Mapping[str, int] | None = None,
         seed: int = 0,
+        gpu_model: GpuModel = "devices",
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_labels import launch_labels, warn_of_missing_labels
@@ -95,6 +101,7 @@ class Simulation:
             all_rules(self.namespaces, priority_classes or {})
         self.priority_classes = dict(priority_classes or {})
         self.seed = Streams(seed).seed
+        self.gpu_model = check_gpu_model(gpu_model)
 
     def run(self, until: str | int | float = "1d", *, progress: Progress = True) -> Run:
         """Live from 0 to `until`: "7d", "90m", or seconds.
@@ -137,7 +144,7 @@ class Simulation:
         arguments: dict[str, Any] = {
             "autoscalers": self.autoscalers, "faults": self.faults, "health": self.health, "store": self.store,
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
-            "seed": self.seed,
+            "seed": self.seed, "gpu_model": self.gpu_model,
         }  # fmt: skip
         given = {name: value for name, value in changes.items() if value is not None}
         cluster, workload = given.pop("cluster", self.cluster), given.pop("workload", self.parts)
@@ -166,16 +173,17 @@ class Simulation:
             "policy": self.policy.arguments(),
             "namespaces": [repr(one) for one in self.namespaces],
             "priority_classes": self.priority_classes,
-            "seed": self.seed,
+            "seed": self.seed, "gpu_model": self.gpu_model,
         }  # fmt: skip
 
     def _world(self, until_ns: int) -> Any:
-        from k8slab.simulation.engine import new_world
+        from k8slab.simulation.engine import new_world, pod_templates
         from k8slab.simulation.evicting import end_those_leaving
         from k8slab.simulation.health import build_health, build_preemption
         from k8slab.simulation.node_labels import launch_labels
 
-        world = new_world(self.cluster, self.parts, self.policy, self.seed, until_ns)
+        policy = effective_policy(self.policy, self.gpu_model, self.cluster, *map(pod_templates, self.parts))
+        world = new_world(self.cluster, self.parts, policy, self.seed, until_ns)
         world.launch_labels = launch_labels(self.autoscalers)
         world.calendar.extra_rounds = _sequential_pods(self.parts)
         if self.faults or self.health is not None:

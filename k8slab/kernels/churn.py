@@ -12,6 +12,7 @@ import numpy.typing as npt
 
 from k8slab.kernels._jit import borrowing_kernel, inlined_kernel, kernel
 from k8slab.kernels.choice import draw01
+from k8slab.kernels.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
 from k8slab.kernels.lanes import FANOUT, LANES, raise_lanes
 from k8slab.kernels.pair import Pair, score_by_pair
 from k8slab.kernels.scan import HELD, NONZERO, REQUEST, SCORED
@@ -37,6 +38,7 @@ class Board(NamedTuple):
     scoring     : how scores are computed; None where `pair` says it, so that it isn't even compiled
     pair        : the same as a sum over two resources, which is faster; None where they aren't one
     weights     : float64[2, 4]     as Pair.weight, of use alone and of balance alone
+    gpus        : GPU devices, None if they are not tracked. The state records allocations: `held` is two scratch rows
     """
 
     points: npt.NDArray[np.int32]
@@ -54,6 +56,7 @@ class Board(NamedTuple):
     scoring: Scoring | None
     pair: Pair | None
     weights: Floats
+    gpus: Gpus | None = None
 
 
 class Promises(NamedTuple):
@@ -64,6 +67,7 @@ class Promises(NamedTuple):
     turn  : int64[n]       the priority of each pod whose turn it is
     kept  : float64[N, R]  to work with, 0 between two pods
     shut  : int32[K]       the same: the points of nodes that one pod may not have
+    gpu_want : int64[K]    the GPU device units that each requests
     """
 
     pod: npt.NDArray[np.int64]
@@ -73,6 +77,7 @@ class Promises(NamedTuple):
     turn: npt.NDArray[np.int64]
     kept: Floats
     shut: npt.NDArray[np.int32]
+    gpu_want: npt.NDArray[np.int64]
 
 
 @kernel
@@ -152,7 +157,7 @@ def rescore_one(board, node, scratch):
             points[c] += board.liked[node, c]
     # Floats that say whether it fits: booleans are an eighth as wide, and would end SIMD.
     for c in range(part.shape[0]):
-        part[c] = 1.0 if board.allowed[node, c] else 0.0
+        part[c] = 1.0 if board.allowed[node, c] & gpus_fit(board.gpus, c, node) else 0.0
     for r in range(request.shape[0]):
         left = board.allocatable[node, r] - board.requested[node, r]
         if left < board.most[r]:
@@ -284,12 +289,28 @@ def shut_promised(pod, priority, c, board, promises):
         for r in range(kept.shape[1]):
             left = board.allocatable[node, r] - board.requested[node, r] - kept[node, r]
             short |= board.amount[REQUEST, r, c] > max(left, 0.0)
+        short |= _lacks_devices(board.gpus, node, pod, priority, c, promises)
         promises.shut[k] = points_of(board, node, c) if short else 0
         if promises.shut[k] > 0:
             _set_points(board, node, c, 0)
     for k in range(promises.pod.shape[0]):
         kept[promises.node[k], :] = 0.0
     return own if own >= 0 and points_of(board, own, c) > 0 else np.int64(-1)
+
+
+@inlined_kernel
+def _lacks_devices(gpus: Gpus | None, node: int, pod: int, priority: int, c: int, promises: Promises) -> bool:
+    """Return whether a pod's GPU request does not fit a node once the other nominated pods are on it."""
+    if gpus is not None:
+        free = gpus.held[1]
+        for device in range(free.shape[0]):
+            free[device] = gpus.free[node, device]
+        for k in range(promises.pod.shape[0]):
+            other = promises.pod[k]
+            if promises.node[k] == node and other >= 0 and other != pod and promises.priority[k] >= priority:
+                allocate(free, promises.gpu_want[k], gpus.held[0])
+        return bool(gpus.want[c] > request_limit(free, gpus.size[node]))
+    return False
 
 
 @borrowing_kernel
@@ -319,6 +340,7 @@ def place_each(pod_class, pod_row, board, draws, promises, chosen):
         chosen[i] = own if own >= 0 else best_node(board, c, draw_for(pod_row[i], draws))
         if chosen[i] >= 0:
             charge(board, chosen[i], c, 1.0)
+            charge_gpus(board.gpus, 0, c, chosen[i], 1.0)
             rescore_one(board, chosen[i], scratch)
         if promises is not None:
             open_promised(pod_row[i], chosen[i] >= 0, c, board, promises)

@@ -19,6 +19,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._jit import borrowing_kernel as kernel
+from k8slab.kernels._jit import inlined_kernel
+from k8slab.kernels.gpu_fit import allocate, request_limit
 
 Ints = npt.NDArray[np.int64]
 Codes = npt.NDArray[np.int32]
@@ -81,6 +83,25 @@ class Known(NamedTuple):
     costs: Ints
 
 
+class DeviceSearch(NamedTuple):
+    """What a search needs for a preemptor that requests GPUs. D devices per node.
+
+    want      : the preemptor's request, in device units
+    free      : int64[N, D]
+    size      : int64[N]     see kernels.gpu_fit.Gpus
+    held      : int64[G, D]  the units that each guest holds
+    nominated : int64[K, 2]  node and request of the nominated pods that the preemptor must leave devices for
+    scratch   : int64[3, D]  the first row holds the free units during a dry run
+    """
+
+    want: int
+    free: Ints
+    size: Ints
+    held: Ints
+    nominated: Ints
+    scratch: Ints
+
+
 class Work(NamedTuple):
     """Scratch of a search.
 
@@ -94,6 +115,7 @@ class Work(NamedTuple):
     free      : int64[R]  what is free on one node
     asks      : int64[R]  the rows of the resources that the preemptor needs room for
     victims   : int32[G]  those of the node that was chosen, the most important first
+    gpus      : None if GPU devices are not tracked
     """
 
     tied: Ints
@@ -106,6 +128,7 @@ class Work(NamedTuple):
     free: Ints
     asks: Ints
     victims: Codes
+    gpus: DeviceSearch | None = None
 
 
 # -- who is where ---------------------------------------------------------------
@@ -338,12 +361,14 @@ def _try_node(place, request, priority, asks, costs, node, nodes, guests, work):
     for a in range(asks):
         if request[work.asks[a]] > work.free[work.asks[a]]:
             return 0
+    if not _release_devices(work.gpus, node, work.lower, lower):
+        return 0
     if _mark_breaking(lower, guests, work):
-        violations = _take_back(lower, True, request, asks, guests.rows, work)
-        _take_back(lower, False, request, asks, guests.rows, work)
+        violations = _take_back(node, lower, True, request, asks, guests.rows, work)
+        _take_back(node, lower, False, request, asks, guests.rows, work)
     else:
         violations = 0
-        _take_back(lower, False, request, asks, guests.rows, work)
+        _take_back(node, lower, False, request, asks, guests.rows, work)
     importance, count = np.int64(0), 0
     for i in range(lower - 1, -1, -1):
         if work.victim[i]:
@@ -375,6 +400,45 @@ def _let_go(node, priority, asks, nodes, rows, work):
 
 
 @kernel
+def has_devices(gpus: DeviceSearch, node: int, free: Ints) -> bool:
+    """Return whether the preemptor fits a node's `free` units, int64[D], after the pods nominated to it."""
+    left = gpus.scratch[1]
+    for device in range(left.shape[0]):
+        left[device] = free[device]
+    for k in range(gpus.nominated.shape[0]):
+        if gpus.nominated[k, 0] == node:
+            allocate(left, gpus.nominated[k, 1], gpus.scratch[2])
+    return bool(gpus.want <= request_limit(left, gpus.size[node]))
+
+
+@inlined_kernel
+def _release_devices(gpus: DeviceSearch | None, node: int, guests: Codes, count: int) -> bool:
+    """Start a dry run without the first `count` guests; return whether the preemptor then has devices."""
+    if gpus is not None:
+        free = gpus.scratch[0]
+        for device in range(free.shape[0]):
+            free[device] = gpus.free[node, device]
+            for i in range(count):
+                free[device] += gpus.held[guests[i], device]
+        return bool(has_devices(gpus, node, free))
+    return True
+
+
+@inlined_kernel
+def _keep_devices(gpus: DeviceSearch | None, node: int, guest: int) -> bool:
+    """Give a guest its devices back if the preemptor still fits; return whether it does."""
+    if gpus is not None:
+        free = gpus.scratch[0]
+        for device in range(free.shape[0]):
+            free[device] -= gpus.held[guest, device]
+        if not has_devices(gpus, node, free):
+            for device in range(free.shape[0]):
+                free[device] += gpus.held[guest, device]
+            return False
+    return True
+
+
+@kernel
 def _mark_breaking(lower, guests, work):
     """Whether anybody's going breaks a budget, charged from the most important on; whose goes into work.breaking."""
     broken = False
@@ -398,7 +462,7 @@ def _mark_breaking(lower, guests, work):
 
 
 @kernel
-def _take_back(lower, breaking, request, asks, rows, work):
+def _take_back(node, lower, breaking, request, asks, rows, work):
     """How many of those who break a budget, or of those who don't, have to go; the others are taken back."""
     victims = 0
     for i in range(lower - 1, -1, -1):
@@ -408,6 +472,7 @@ def _take_back(lower, breaking, request, asks, rows, work):
             for a in range(asks):
                 r = work.asks[a]
                 stays &= request[r] <= work.free[r] - rows[guest, HELD + r]
+            stays = stays and _keep_devices(work.gpus, node, guest)
             work.victim[i] = not stays
             victims += not stays
             if stays:

@@ -23,6 +23,7 @@ from k8slab.kernels.company import (
     score_company,
     score_spread,
 )
+from k8slab.kernels.gpu_fit import charge_gpus, gpus_fit
 from k8slab.kernels.scan import (
     ALLOWED_ROW,
     BONUS_ROW,
@@ -112,6 +113,7 @@ def place_by_sample(
         row = _drawn(who, total, draw01(seed, pod_row[pod])) if is_random else _lowest(who, total)
         chosen[pod] = row
         charge(load, classes, relations, c, row, 1)
+        charge_gpus(load.gpus, pod, c, row, 1)
     return pods[1]
 
 
@@ -176,7 +178,7 @@ def _search(c, allocatable, load, classes, sites, relations, sample, room):
     while looked < nodes:
         node = order[place]
         # Written out here: a call that hands over all tables takes longer than what it would do.
-        will_do = allowed[node]
+        will_do = allowed[node] & gpus_fit(load.gpus, c, node)
         for r in range(request.shape[0]):
             will_do &= (request[r] <= 0.0) | (requested[r, node] + request[r] <= allocatable[r, node])
         if will_do and asks:

@@ -20,6 +20,7 @@ from k8slab.kernels.company import (
     score_company,
     score_spread,
 )
+from k8slab.kernels.gpu_fit import Gpus, charge_gpus, gpus_fit
 from k8slab.kernels.scores import Asked, Floats, Ints, Mask, resource_fit, score_pairs
 
 # Positions in Scoring.normalized.
@@ -71,6 +72,7 @@ class Load(NamedTuple):
     ports   : bool[Q, N]  host ports that are taken
     amounts : int64[A]    counters one after the other, each a slot that stays 0 and then one a domain
     totals  : int64[T]    sum over each counter
+    gpus    : GPU devices; None if they are not tracked
     """
 
     requested: Floats
@@ -78,6 +80,7 @@ class Load(NamedTuple):
     ports: Mask
     amounts: Ints
     totals: Ints
+    gpus: Gpus | None = None
 
 
 @kernel
@@ -114,7 +117,7 @@ def place_by_scan(
     resources, nodes = allocatable.shape
     is_random, seed, pod_row = draws
     requested, nonzero, ports = load.requested, load.nonzero, load.ports
-    amounts, totals = load.amounts, load.totals
+    amounts, totals, gpus = load.amounts, load.totals, load.gpus
     used, request = np.empty((resources, nodes)), np.empty((resources, nodes))
     asked = Asked(used, request, used, request, used, request)
     if classes.adjusted:
@@ -131,7 +134,7 @@ def place_by_scan(
         kin, port = classes.key[KIN_KEY, c], classes.key[PORTS_KEY, c]
         allowed = sites.allowed[classes.key[ALLOWED_ROW, c]]
         for i in range(nodes):
-            feasible[i] = allowed[i]
+            feasible[i] = allowed[i] & gpus_fit(gpus, c, i)
         _ask(requested, classes.amount[REQUEST], c, asked.used, asked.request)
         resource_fit(asked.used, allocatable, asked.request, classes.checked, feasible)
         refuse_ports(ports, relations, port, feasible)
@@ -159,6 +162,7 @@ def place_by_scan(
         row = select_random(total, feasible, seed, pod_row[pod]) if is_random else select_lowest(total, feasible)
         chosen[pod] = row
         charge(load, classes, relations, c, row, 1)
+        charge_gpus(gpus, pod, c, row, 1)
     return pods[1]
 
 
@@ -171,6 +175,7 @@ def see_off(pod, leaving, left, pod_class, load, classes, relations, chosen):
         left[0] += 1
         if chosen[gone] >= 0:
             charge(load, classes, relations, pod_class[gone], chosen[gone], -1)
+            charge_gpus(load.gpus, gone, pod_class[gone], chosen[gone], -1)
 
 
 @kernel

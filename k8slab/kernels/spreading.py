@@ -22,6 +22,7 @@ from k8slab.kernels.churn import (
     scratch_for,
     shut_promised,
 )
+from k8slab.kernels.gpu_fit import charge_gpus
 from k8slab.kernels.scores import Floats, Ints
 
 
@@ -150,6 +151,7 @@ def place_spread(pod_class, column, pod_row, board, rows, spreads, draws, promis
             chosen[i] = _best_spread(c, column[c], board, rows, spreads, draw, room)
         if chosen[i] >= 0:
             charge(board, chosen[i], column[c], 1.0)
+            charge_gpus(board.gpus, 0, column[c], chosen[i], 1.0)
             rescore_one(board, chosen[i], scratch)
             _count(c, rows[chosen[i]], spreads, 1)
         if promises is not None:

@@ -13,6 +13,7 @@ import numpy.typing as npt
 from k8slab.kernels._jit import borrowing_kernel, inlined_kernel, kernel
 from k8slab.kernels.blocks import best_in_blocks, fill_blocks, move_node
 from k8slab.kernels.choice import draw01
+from k8slab.kernels.gpu_fit import Gpus, charge_gpus
 from k8slab.kernels.lanes import (
     FANOUT,
     LANES,
@@ -71,6 +72,7 @@ class Leaves(NamedTuple):
     like    : int32[N]       a node that has the same allocatable, kind, bonus and size: a few nodes' descriptions stay
               in the processor's cache, all nodes' don't
     points  : what else their scores hang on
+    gpus    : GPU devices, with requests by column; None if they are not tracked
     """
 
     allocatable: Floats
@@ -82,6 +84,7 @@ class Leaves(NamedTuple):
     bonus: Floats
     like: npt.NDArray[np.int32]
     points: Points
+    gpus: Gpus | None = None
 
 
 class Classes(NamedTuple):
@@ -119,6 +122,14 @@ def _score_by_pair(node, leaves, pair, points, tree):
     else:
         score_by_pair(has, holds, request, extra, pair, points)
         _write_row(node, leaves, points, tree.best, first)
+    _clear_without_devices(leaves.gpus, node, tree.best, first)
+
+
+@inlined_kernel
+def _clear_without_devices(gpus: Gpus | None, node: int, best: npt.NDArray[Any], first: int) -> None:
+    """Mark the classes for which a node lacks GPU devices as infeasible. first : the first strip of its row"""
+    if gpus is not None:
+        _clear_too_large(gpus.want, gpus.limit[node], best, first)
 
 
 @borrowing_kernel
@@ -156,7 +167,9 @@ def _score_by_kernels(node, leaves, scoring, points, wide, tree):
     extra = leaves.bonus[node]
     for c in range(points.shape[0]):
         points[c] = np.int32(total[c] + extra) + 1
-    _write_row(node, leaves, points, tree.best, _strip_of(tree, 0, node, 0))
+    first = _strip_of(tree, 0, node, 0)
+    _write_row(node, leaves, points, tree.best, first)
+    _clear_without_devices(leaves.gpus, node, tree.best, first)
 
 
 @inlined_kernel
@@ -352,9 +365,9 @@ def _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draw
     while True:
         pod = at[0]
         if leaves_from.shape[0] and at[1] < leaves_from[pod] and pod < stop:
-            gone = leavers[at[1]]
+            pod = leavers[at[1]]
             at[1] += 1
-            node, c, sign = chosen[gone], pod_class[gone], -1.0
+            node, c, sign = chosen[pod], pod_class[pod], -1.0
         elif pod == stop:
             return _DONE
         else:
@@ -375,6 +388,7 @@ def _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draw
             at[2] = node
             for r in range(requested.shape[1]):
                 requested[node, r] += sign * request[r, c]
+            charge_gpus(leaves.gpus, pod, column[c], node, sign)
             left = _settle(node, tree, leaves, blocks, pair, is_drawn, points)
             if left != _DONE:
                 return left

@@ -21,6 +21,7 @@ _PLAIN: Final = (
     plugins.NodeResourcesFit,
     plugins.PodTopologySpread,
     plugins.InterPodAffinity,
+    plugins.GpuModelFit,
 )
 _COUNTED: Final = {CPU, MEMORY, PODS, GPU}
 

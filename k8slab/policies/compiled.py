@@ -11,11 +11,13 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns, to_read
+from k8slab.domain.devices import SLICING_LABEL, SPEC_LABEL
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema, is_scalar
 from k8slab.policies import plugins
 from k8slab.policies.filtering import Filtering
 from k8slab.policies.plugins import Decision, Floats, Mask, Score
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy, Ties
 from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.user import UserFilter, UserScore
@@ -49,6 +51,7 @@ STATIC_FILTERS: Final = (
     plugins.NodeName,
     plugins.TaintToleration,
     plugins.NodeAffinity,
+    plugins.GpuModelFit,
 )
 # And of these, also from who is there.
 OF_OTHER_PODS: Final = (plugins.NodePorts, plugins.PodTopologySpread, plugins.InterPodAffinity)
@@ -58,6 +61,16 @@ def is_static(item: Any) -> bool:
     """Whether what a filter says of a node follows from how node and pod are described."""
     # Not isinstance: what derives from a shipped filter may refuse otherwise.
     return type(item) in STATIC_FILTERS or (isinstance(item, UserFilter) and item.plugin.static)
+
+
+def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) -> bool:
+    """Return whether `kernels.gpu_fit` implements this filter of a policy for the snapshot's nodes and pods."""
+    if SLICING_LABEL in snapshot.nodes.labels:
+        return False
+    if type(item) is plugins.GpuDevices and item.choice == "fullest":
+        checks_models = any(type(other) is plugins.GpuModelFit for other in policy.filters)
+        return checks_models or bool((model_codes(snapshot.pods) < 0).all())
+    return type(item) is plugins.GpuDeviceFit
 
 
 def is_idle(item: object, snapshot: Snapshot) -> bool:
@@ -84,6 +97,7 @@ class Problem:
     adjusted  : whether nodes or pods count for anything but requests
     bonus     : float64[N]  users' scores, weighted
     highest   : no sum of weighted scores is above it
+    gpu_want  : int64[C]  requested GPU device units; None if devices are not tracked
     """
 
     allocatable: Floats
@@ -100,6 +114,7 @@ class Problem:
     bonus: Floats
     scoring: Scoring
     highest: float
+    gpu_want: Ints | None = None
 
     @classmethod
     def of(cls, policy: Policy, snapshot: Snapshot) -> Problem | None:
@@ -134,6 +149,7 @@ class Problem:
             bonus=bonus,
             scoring=_scoring(scores, nodes.schema, allocatable),
             highest=highest + float(bonus.max(initial=0.0)),
+            gpu_want=None if snapshot.devices is None else snapshot.devices.incoming.want[first],
         )
 
     @property
@@ -154,6 +170,7 @@ def _classes(snapshot: Snapshot) -> tuple[npt.NDArray[np.int32], Ints]:
     """int32[P] the class of each pod, int64[C] a pod of each class: equal requests, tolerations, specs and kins."""
     pods = snapshot.pods
     others = [pods.tolerations.codes, pods.specs.codes]
+    others += [model_codes(pods)] if SPEC_LABEL in pods.labels else []
     others += [snapshot.incoming.kin] if len(snapshot.incoming.kin) else []
     varied = [codes for codes in others if (codes != codes[:1]).any()]
     return grouped(np.column_stack([pods.requests, *varied]) if varied else pods.requests)
@@ -187,7 +204,8 @@ def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
         return (*wanted, spec.images, bool(spec.gates))
 
     wished, _ = by_spec(pods, first, wishes)
-    site, sample = grouped(np.column_stack([pods.tolerations.codes[first], wished]).astype(np.int64))
+    keys = [pods.tolerations.codes[first], wished, model_codes(pods)[first]]
+    site, sample = grouped(np.column_stack(keys).astype(np.int64))
     return site, first[sample]
 
 

@@ -26,6 +26,7 @@ from k8slab.policies.compiled import (
     OF_OTHER_PODS,
     Problem,
     active_scores,
+    is_compiled_device_filter,
     is_idle,
     is_static,
 )
@@ -137,7 +138,7 @@ def _cannot_scan(policy: Policy, snapshot: Snapshot) -> str:
     seen: set[type] = set()
     for item in policy.filters:
         known = type(item) in (plugins.NodeResourcesFit, *OF_OTHER_PODS) and type(item) not in seen
-        if not known and not is_static(item):
+        if not (known or is_static(item) or is_compiled_device_filter(item, policy, snapshot)):
             return f"filter {item.name!r} looks at more than the node's own description"
         seen.add(type(item))
     return _cannot_score(policy, snapshot)

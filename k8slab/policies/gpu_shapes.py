@@ -14,6 +14,7 @@ from k8slab.domain.devices import MOST_DEVICES, SPEC_LABEL, WHOLE, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.kernels.gpu import Shapes, Typical
+from k8slab.policies.snapshot import numbered
 
 TYPICAL_PERCENT: Final = 95
 
@@ -93,6 +94,12 @@ def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods:
 
 def pod_shapes(pods: Any) -> list[Shape]:
     """The shape of each of some pods. pods : PodColumns or a Workload. InputError for part of a second device."""
+    shapes, rows = distinct_shapes(pods)
+    return [shapes[row] for row in rows.tolist()]
+
+
+def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
+    """Return the shape of each distinct request, in order of appearance, and each pod's index, int64[P], into them."""
     names = pods.schema.names
     milli = pods.requests @ milli_units(names)
     odd = (milli > WHOLE) & (milli % WHOLE > 0)
@@ -102,9 +109,10 @@ def pod_shapes(pods: Any) -> list[Shape]:
             f"pod {pods.names[row]!r} requests {int(milli[row]):,} milli-GPU; wanted a share of one GPU, up to "
             f"{WHOLE:,}, or whole GPUs"
         )
-    specs = (pods.labels.get(SPEC_LABEL) or Codes.none(len(pods))).to_array().tolist()
-    cpu = pods.requests[:, names.index(CPU)].tolist()
-    return [shape_of(*asked) for asked in zip(cpu, milli.tolist(), specs, strict=True)]
+    specs, cpu = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods)), pods.requests[:, names.index(CPU)]
+    number, first = numbered([cpu, milli, specs.codes])
+    shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in np.sort(first).tolist()]
+    return shapes, first.argsort().argsort()[number]
 
 
 def typical_of(taken: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> Typical:

@@ -44,6 +44,8 @@ class Groups(Scan):
 
     def refusal(self) -> str:
         """Why these pods can't be placed by groups, "" if they can."""
+        if self._problem.gpu_want is not None:
+            return "its pods share GPUs"
         if len(self.stretches()) > 1:
             return "its pods see nodes in too many ways to hold them all at once"
         if self._problem.highest > np.iinfo(np.int32).max - 8:

@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.policies import plugins
 from k8slab.policies.compiled import Problem, draws, in_units, pair_of, users_scores
 from k8slab.policies.engine import tree_problem
 from k8slab.policies.plugins import FINE, Floats
@@ -78,7 +79,7 @@ class Kept:
 
         run = Run(policy, policy.snapshot(nodes, pods), seed, ties)
         problem = tree_problem(run) if len(pods) and len(nodes) else None
-        if problem is None:
+        if problem is None or problem.gpu_want is not None or plugins.GpuModelFit in map(type, policy.filters):
             return None
         column = np.full(problem.classes, -1, dtype=np.int32)
         site, samples, verdicts = verdicts_of(problem, run)

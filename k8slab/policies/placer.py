@@ -66,6 +66,7 @@ class Placer:
         self._described: list[Ints] = []
         self._kept: Kept | None = None
         self._told: tuple[Any, ...] = ()
+        self._devices: dict[int, Ints] = {}
         self._hopeless = False
         self._path: Path = "stepwise"
         self._pods = self._pairs = 0
@@ -102,6 +103,10 @@ class Placer:
             chosen = self._decide(rows)
         self._assumed.update((pod, node) for pod, node in zip(rows.tolist(), chosen.tolist(), strict=True) if node >= 0)
         return chosen
+
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
+        return np.array([self._devices[pod] for pod in pod_rows.tolist()]) if self._devices else None
 
     def forget(self, pod_rows: npt.ArrayLike) -> None:
         """These pods won't be bound where `place` said: they count no longer.
@@ -180,6 +185,8 @@ class Placer:
         self._kept = None
         decisions = self._afresh(nodes, rows)
         self._path, self._search_start = decisions.path, decisions.next_start
+        if (devices := decisions.devices) is not None:
+            self._devices = dict(zip(rows.tolist(), devices[len(devices) - len(rows) :], strict=True))
         if decisions.starts is not None:
             self._searches = rows, decisions.starts[len(decisions.starts) - len(rows) :]
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)

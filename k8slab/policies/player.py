@@ -12,6 +12,7 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.devices import asked_units, request_limits
 from k8slab.domain.node_template import NodeTemplate, columns_of
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
 from k8slab.kernels.course_columns import Course, Ends, Joins, Lived, Pods, Told
@@ -19,8 +20,10 @@ from k8slab.policies.compiled import Problem, grouped, pair_of, sites
 from k8slab.policies.crowding import Crowding
 from k8slab.policies.descriptions import description, heeds_others, is_blind, labels_asked, verdicts
 from k8slab.policies.engine import may_look_node_by_node
+from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.placer import Placer
 from k8slab.policies.plugins import Mask
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Crowd, Snapshot
 from k8slab.policies.spreading import SoftSpread, soft_spread
@@ -28,6 +31,7 @@ from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
     from k8slab.kernels.churn import Board, Promises
+    from k8slab.kernels.gpu_fit import Gpus
     from k8slab.kernels.scores import Floats
 
 _DESCRIBES: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
@@ -169,6 +173,11 @@ class Player:
             return self._placer.place(rows)
         return chosen
 
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
+        # The table is used only for policies that choose devices by the default rule.
+        return None if self._able else self._placer.devices(pod_rows)
+
     def forget(self, pod_rows: Ints) -> None:
         """These pods won't be bound where `place` said: see Placer."""
         # The table reads all nodes that it gave away from the state again, before it decides the next time.
@@ -205,7 +214,8 @@ class Player:
         held, _, _ = Crowd(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         ranks = state.pod_priority.astype(np.int64)
         kept, shut = np.zeros_like(table.board.requested), np.zeros(len(pods), dtype=np.int32)
-        return kernels.churn.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut)
+        wants = asked_units(state.schema.names, state.pod_request[pods])
+        return kernels.churn.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants)
 
     def _somebody_was_promised(self) -> bool:
         self._promised = self._promised and bool((self._state.pod_nominated >= 0).any())
@@ -357,6 +367,8 @@ class Player:
         for amounts, column in zip(self._charged(nodes), (board.requested, board.nonzero), strict=True):
             if len(column) and table.put(places, amounts.T, column) < 0:
                 return False
+        if board.gpus is not None and not _read_devices(board.gpus, places, self._state.node_columns(), nodes):
+            return False
         kernels.churn.rescore(places, board)
         return True
 
@@ -434,7 +446,7 @@ class Player:
 
     def _number(self, rows: Ints) -> None:
         pods = self._state.pod_columns(rows)
-        codes = [pods.tolerations.codes, pods.specs.codes]
+        codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
         if self._labels is not None:
             codes += [pods.namespaces.codes, *(pods.labels[key].codes for key in self._labels if key in pods.labels)]
         keys = np.column_stack([pods.requests, *codes])
@@ -472,6 +484,8 @@ class Player:
         room, asks = len(here) + max(_RESERVE, len(here) // 2), problem.pod_class[first]
         store = _room_for(problem, asks, room, self._draws[0], likes=bool(liked.any()))
         store.bonus[:] = raised
+        if problem.gpu_want is not None:
+            store = store._replace(gpus=_board_devices(nodes, here, room, problem.gpu_want[asks]))
         board = _first_of(store, len(here))
         board.allocatable[:], board.requested[:] = problem.allocatable.T[here], problem.requested.T[here]
         if problem.adjusted:
@@ -525,6 +539,26 @@ def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_draw
         pair=pair,
         weights=np.array([[of_use, *of_resources, 0.0], [0.0, *of_resources, of_balance]]),
     )
+
+
+def _board_devices(nodes: NodeColumns, rows: Ints, room: int, want: Ints) -> Gpus:
+    """Return the GPU devices of a board with capacity for `room` nodes, of which `rows` come first."""
+    from k8slab.kernels.gpu_fit import Gpus
+
+    width = free_devices(nodes, rows[:0])[0].shape[1]
+    free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (room, 2))
+    gpus = Gpus(free, np.full(room, -1), np.full(room, np.inf), want.astype(np.float64), scratch)
+    _read_devices(gpus, np.arange(len(rows)), nodes, rows)
+    return gpus
+
+
+def _read_devices(gpus: Gpus, places: Ints, nodes: NodeColumns, rows: Ints) -> bool:
+    """Copy the devices of node `rows` to the board; return False if a node has more devices than it can hold."""
+    free, size = free_devices(nodes, rows)
+    if free.shape[1] != gpus.free.shape[1]:
+        return False
+    gpus.free[places], gpus.size[places], gpus.limit[places] = free, size, request_limits(free, size)
+    return True
 
 
 def _nodes_of(changes: Iterable[Change]) -> set[int]:

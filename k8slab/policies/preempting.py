@@ -16,6 +16,7 @@ import numpy.typing as npt
 
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import Ints, PlacedPods, PodColumns, to_read
+from k8slab.domain.devices import default_allocation, request_limits
 from k8slab.domain.moving import TOLD_OF_PODS
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -29,7 +30,7 @@ from k8slab.policies.run import Run
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.preemption import Guests, Known, Nodes, Work
+    from k8slab.kernels.preemption import DeviceSearch, Guests, Known, Nodes, Work
 
 # How much is kept at most of what searches found; the oldest go first.
 KNOWN_BYTES: Final = int(os.environ.get("K8SLAB_PREEMPTION_BYTES", 2**27))
@@ -57,7 +58,7 @@ def most_dry_runs(run: Run) -> int:
 def knows_rules(policy: Policy) -> bool:
     """Whether the kernel has a policy's own rules for preemption and for nodes, but for those that heed other pods."""
     kinds = [type(item) for item in policy.filters]
-    known = {plugins.NodeResourcesFit, *STATIC_FILTERS, *OF_OTHER_PODS}
+    known = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *OF_OTHER_PODS}
     if type(policy.post_filter) is not DefaultPreemption or plugins.NodeResourcesFit not in kinds or {*kinds} - known:
         return False
     # Where one is short of room, preemption might help, whatever a filter that is asked later would say.
@@ -103,6 +104,9 @@ class Preemptions:
         promised = [bool(spec.nominated_to) for spec in (*self._pods.specs.values, PLAIN)]
         self._promised = np.array(promised)[self._pods.specs.codes]
         self._seen = 0  # the pods before are in the columns here
+        if run.gpus is not None:
+            bound = run.snapshot.devices.held_by(run.snapshot.bound, self._bound_row).amounts
+            self._held = np.concatenate([bound, run.gpus.held])
 
     @property
     def requested(self) -> Ints:
@@ -112,6 +116,10 @@ class Preemptions:
     def place(self, pod: int) -> Change | None:
         """Let others go for a pod that fits nowhere; None if it stays without a node."""
         already = len(self._run.evictions)
+        if (gpus := self._run.gpus) is not None:
+            self._held[self._before + self._seen : self._before + pod] = gpus.held[self._seen : pod]
+            want = int(self._run.snapshot.devices.incoming.want[pod])
+            self._work = self._work._replace(gpus=device_search(want, gpus.free, gpus.size, self._held))
         searches = self._searches.get(self._run.policy.for_pod(self._pods, pod))
         if searches is not None and not self._promised[pod] and self._alone(pod):
             found = self._search(pod, searches)
@@ -123,7 +131,13 @@ class Preemptions:
         victims = self._run.evictions[already:]
         if len(self._work.allowed):
             self._use_budgets(victims)
-        return Change(int(self._run.chosen[pod]), pod, victims)
+        node = int(self._run.chosen[pod])
+        if gpus is not None:
+            gpus.free[node] += self._held[[self._guest(victim) for victim in victims]].sum(axis=0)
+            self._held[self._before + pod] = gpus.held[pod] = default_allocation(gpus.free[node], want)
+            gpus.free[node] -= gpus.held[pod]
+            gpus.limit[[node]] = request_limits(gpus.free[[node]], gpus.size[[node]])
+        return Change(node, pod, victims)
 
     def _search(self, pod: int, searches: Searches) -> bool:
         """Let the kernel decide, and note who had to go."""
@@ -251,6 +265,14 @@ def empty_nodes(allocatable: Ints, requested: Ints) -> Nodes:
         lowest=np.full(count, NOBODY, dtype=np.int32),
         version=np.zeros(count, dtype=np.int32),
     )
+
+
+def device_search(want: int, free: Ints, size: Ints, held: Ints, nominated: npt.ArrayLike = ()) -> DeviceSearch:
+    """Return the GPU arguments of a victim search; see `kernels.preemption.DeviceSearch`."""
+    from k8slab.kernels.preemption import DeviceSearch
+
+    pairs = np.array(nominated, dtype=np.int64).reshape(-1, 2)
+    return DeviceSearch(want, free, size, held, pairs, np.empty((3, free.shape[1]), dtype=np.int64))
 
 
 def _by_importance(placed: PlacedPods) -> Ints:

@@ -30,6 +30,10 @@ class RoutedPlacer:
         self._last = self._by_profile.get(profile, self._mixed)
         return self._last.place(pod_rows)
 
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
+        return self._last.devices(pod_rows)
+
     def forget(self, pod_rows: Ints) -> None:
         """Withdraw the decisions for these pods of the last batch."""
         self._last.forget(pod_rows)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -14,6 +15,9 @@ from k8slab.policies.compiled import OF_OTHER_PODS, STATIC_FILTERS
 from k8slab.policies.policy import Decisions, Evaluation, Eviction, Path, Policy, Ties
 from k8slab.policies.preemption import use_budgets
 from k8slab.policies.snapshot import Guest, Snapshot, alike
+
+if TYPE_CHECKING:
+    from k8slab.kernels.gpu_fit import Gpus
 
 
 @dataclass(eq=False)
@@ -25,6 +29,7 @@ class Run:
     evictions : who had to go, in order
     given_up  : pods that fitted nowhere and lost the promise of a node by that, in order
     starts    : int64[P]  where each pod's search among the nodes began; None where all nodes are looked at
+    gpus      : the GPU devices as a compiled path tracks them; None if only the snapshot does
 
     What is decided elsewhere is told by `chosen` and `note`; `catch_up` then brings the snapshot along.
     """
@@ -38,6 +43,7 @@ class Run:
     evictions: list[Eviction] = field(default_factory=list)
     given_up: list[int] = field(default_factory=list)
     starts: Ints | None = None
+    gpus: Gpus | None = None
     _lowest: int | None = None
     # Up to which pod, and which eviction, the snapshot knows what was decided.
     _known_pods: int = 0
@@ -163,7 +169,8 @@ class Run:
         table = self.snapshot.devices
         if table is None or not len(self.chosen):
             return None
-        return np.stack([table.held(pod, node) for pod, node in enumerate(self.chosen.tolist())])
+        held = table.incoming.amounts if self.gpus is None else self.gpus.held
+        return np.asarray(held * (self.chosen >= 0)[:, None])
 
 
 def take_off(snapshot: Snapshot, eviction: Eviction) -> None:
@@ -197,7 +204,7 @@ def place_stepwise(run: Run, report: Callable[[int], None], start: int = 0) -> D
 def _kinds(run: Run, start: int) -> Ints:
     """int64[P]: equal numbers for pods from `start` on of which one fits nowhere if the other doesn't."""
     policy, pods = run.policy, run.snapshot.pods
-    known = {plugins.NodeResourcesFit, *STATIC_FILTERS, *OF_OTHER_PODS}
+    known = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *OF_OTHER_PODS}
     filters = {type(item) for profile in policy.profiles for item in profile.filters}
     own_rules = policy.sampling is not None or policy.post_filter is not None or filters - known
     if len(pods) - start < 2 or own_rules or run.departures is not None or len(run.snapshot.nominated.pods):

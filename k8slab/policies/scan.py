@@ -44,6 +44,8 @@ class Scan:
         related = Related(run.policy, run.snapshot, problem.first)
         self._relations, self._classes = related.relations(), related.classes(problem)
         self._related = related
+        if problem.gpu_want is not None:
+            run.gpus = run.snapshot.devices.compiled(problem.gpu_want)
         self._load = self._read_load()
         self._draws = draws(run.snapshot.pods, run.seed, run.ties)
         self._stops = may_preempt(run)
@@ -179,6 +181,7 @@ class Scan:
             ports=snapshot.ports.copy(),
             amounts=np.concatenate([np.zeros(0, dtype=np.int64), *amounts]),
             totals=np.array([part.sum() for part in amounts], dtype=np.int64),
+            gpus=self._run.gpus,
         )
 
 

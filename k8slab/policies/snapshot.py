@@ -388,12 +388,14 @@ class Snapshot:
 
     def assume_all(self, pods: Ints, node_rows: Ints) -> None:
         """Charge nodes with many pods to schedule at once, as if each had been assumed in this order."""
-        if self.devices is not None:
+        if self.devices is not None and self.devices.depends_on_other_resources:
             # Which devices a pod gets follows from all that is free on the node when it comes, cpu too.
             for pod, node_row in zip(pods.tolist(), node_rows.tolist(), strict=True):
                 self.assume(pod, node_row)
             return
         crowd = self.incoming
+        if self.devices is not None:
+            self.devices.add_all(crowd, pods, node_rows)
         requests = np.ascontiguousarray(crowd.pods.requests[pods].T)
         extras = crowd.extras(pods) if crowd.adjusted else ()
         for which, amounts in enumerate((self.nodes.requested, self.nonzero)):

@@ -62,7 +62,8 @@ def columns_of(problem: Problem, ties: Ties) -> npt.NDArray[np.int32]:
     if pair is None:
         return np.arange(problem.classes, dtype=np.int32)
     chosen = np.arange(problem.classes)
-    if problem.classes > FEW and len(groups_of(problem)[1]) <= MOST_GROUPS:
+    # Blocks do not track GPU devices.
+    if problem.gpu_want is None and problem.classes > FEW and len(groups_of(problem)[1]) <= MOST_GROUPS:
         chosen = _worth_a_column(problem, ties)
     # Classes that use resources alike like the same nodes: side by side they change together, 64 by 64.
     mean = problem.allocatable.sum(axis=1) / max(problem.allocatable.shape[1], 1)
@@ -113,7 +114,12 @@ class _Grown:
         by_site, kind, _ = kinds_of(verdicts)
         allowed = np.ascontiguousarray(by_site[:, site])
         self._pair = pair_of(problem)
-        self._leaves = state = leaves_of(problem, column, allowed, kind, self._pair)
+        state = leaves_of(problem, column, allowed, kind, self._pair)
+        if problem.gpu_want is not None:
+            want = np.zeros(state.request.shape[1])
+            want[column] = problem.gpu_want
+            run.gpus = run.snapshot.devices.compiled(want)
+        self._leaves = state = state._replace(gpus=run.gpus)
         self._classes = Classes(column, problem.request, allowed)
         self._scoring = problem.scoring if self._pair is None else None
         self._blocks = None
@@ -121,7 +127,8 @@ class _Grown:
             self._blocks = blocks_of(problem, self._leaves, self._pair)
         self._tree = empty_tree(problem.nodes, state.request.shape[1], _dtype(problem), run.ties)
         # Nodes of equal amounts, kind and static score have equal rows.
-        group, first = alike(state.allocatable, state.requested, state.kind, state.bonus)
+        limits = () if run.gpus is None else (run.gpus.limit,)
+        group, first = alike(state.allocatable, state.requested, state.kind, state.bonus, *limits)
         fill_tree(self._tree, state, self._scoring, self._pair, group, first, self._draws[0])
 
     def place(self, part: tuple[int, int]) -> None:

@@ -12,6 +12,7 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.domain.columns import Ints, NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.devices import Held
 from k8slab.domain.node_template import NodeTemplate, with_templates
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.policies.plugins import Mask
@@ -130,7 +131,7 @@ def without_node(nodes: NodeColumns, node_row: int, gone: Mask) -> NodeColumns:
     def remaining() -> PlacedPods:
         placed = bound() if bound is not None else PlacedPods.none(nodes.schema)
         kept = np.flatnonzero(placed.node_rows != node_row)
-        return PlacedPods(_taken(placed.pods, kept), placed.node_rows[kept])
+        return _remaining(placed, kept)
 
     return replace(nodes, alive=alive, bound=remaining, nominated=None, devices=None)
 
@@ -142,7 +143,7 @@ def without_nodes(nodes: NodeColumns, gone: Mask) -> NodeColumns:
     def remaining() -> PlacedPods:
         placed = bound() if bound is not None else PlacedPods.none(nodes.schema)
         kept = np.flatnonzero(~gone[placed.node_rows])
-        return PlacedPods(_taken(placed.pods, kept), placed.node_rows[kept])
+        return _remaining(placed, kept)
 
     return replace(nodes, alive=nodes.alive & ~gone, bound=remaining, nominated=None, devices=None)
 
@@ -154,8 +155,14 @@ def without_pods(nodes: NodeColumns, gone: Callable[[PodColumns], Mask]) -> Node
     requested = nodes.requested.copy()
     np.subtract.at(requested.T, placed.node_rows[out], placed.pods.requests[out])
     kept = np.flatnonzero(~out)
-    remaining = PlacedPods(_taken(placed.pods, kept), placed.node_rows[kept])
+    remaining = _remaining(placed, kept)
     return replace(nodes, requested=requested, bound=lambda: remaining, devices=None)
+
+
+def _remaining(placed: PlacedPods, rows: Ints) -> PlacedPods:
+    """Return these running pods, on the nodes and GPU devices that they hold."""
+    devices = None if placed.devices is None else Held(*(column[rows] for column in placed.devices))
+    return PlacedPods(_taken(placed.pods, rows), placed.node_rows[rows], devices)
 
 
 def _taken(pods: PodColumns, rows: Ints) -> PodColumns:

@@ -10,19 +10,23 @@ import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import LEAVING, Codes32, Ints, NodeColumns, PodColumns, to_read
+from k8slab.domain.devices import SLICING_LABEL, asked_units
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selects
 from k8slab.policies.compiled import OF_OTHER_PODS
+from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.filtering import refused, refused_one
+from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins import Mask, PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
+from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Evaluation, Policy, draw01
-from k8slab.policies.preempting import Searches, empty_nodes, knows_rules, protected, protects, work_for
+from k8slab.policies.preempting import Searches, device_search, empty_nodes, knows_rules, protected, protects, work_for
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.preemption import Known, Nodes, Work
+    from k8slab.kernels.preemption import DeviceSearch, Known, Nodes, Work
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 _DESCRIBES: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
@@ -130,9 +134,21 @@ class Victims:
         others = others[(state.pod_priority[others] >= priority) & (others != state.pod_row(pod.names[0]))]
         there, amounts = state.pod_nominated[others], state.pod_request[others]
         self._charge(there, amounts)
+        if tracks_devices(self._policy):
+            self._work = self._work._replace(gpus=self._device_search(pod, there, amounts))
         found = self._search(pod, priority, promised, chances)
         self._charge(there, -amounts)
         return found
+
+    def _device_search(self, pod: PodColumns, nominated_to: Codes32, requests: Ints) -> DeviceSearch:
+        """Return the GPU state for one pod, which must leave room for these requests of nominated pods."""
+        nodes, names = self._state.node_columns(), self._state.schema.names
+        free, size = free_devices(nodes)
+        held = np.zeros((self._state.pod_count, free.shape[1]), dtype=np.int64)
+        if nodes.bound is not None and (placed := nodes.bound()).devices is not None:
+            held[placed.pods.rows, : placed.devices.amounts.shape[1]] = placed.devices.amounts
+        nominated = np.column_stack([nominated_to, asked_units(names, requests)])
+        return device_search(int(asked_units(names, pod.requests)[0]), free, size, held, nominated)
 
     def _search(self, pod: PodColumns, priority: int, promised: int, chances: Chances | None) -> Found | None:
         from k8slab.kernels import preemption
@@ -140,13 +156,15 @@ class Victims:
         state, searches, nodes, work = self._state, self._searches, self._nodes, self._work
         request = to_read(pod.requests[0])
         if chances is None:
-            key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority
+            key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority, int(model_codes(pod)[0])
             known = searches.known(key, lambda: Snapshot(without_pods(state.node_columns()), pod), 0)
         else:
             known = self._known_of(chances)
         potential = known.potential[: known.size]
         free = nodes.allocatable[potential] - nodes.requested[potential]
-        if chances is None and ((request <= free) | (request <= 0) | ~searches.checked).all(axis=1).any():
+        roomy = potential[((request <= free) | (request <= 0) | ~searches.checked).all(axis=1)].tolist()
+        gpus = work.gpus
+        if chances is None and any(gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in roomy):
             return None
         if promised in potential and self._waits_for_others(promised, priority):
             return None
@@ -193,6 +211,8 @@ class Victims:
             # Of a pod that counts for another amount than it requests the state doesn't know what its node holds.
             self._able &= not any(item.held for item in spec.adjustments)
         self._specs = len(specs)
+        if tracks_devices(self._policy) and self._state.node_label(SLICING_LABEL) is not None:
+            self._able = False  # the kernel does not model MIG slices
 
     def _catch_up(self) -> None:
         """Take in what was done to the state."""

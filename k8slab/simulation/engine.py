@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -15,7 +16,7 @@ from k8slab.application.workload_controller import WorkloadController, WorkloadS
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects, Service
-from k8slab.domain.columns import NEVER, Ints, Names
+from k8slab.domain.columns import NEVER, Codes, Ints, Names
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.streams import Streams
@@ -24,8 +25,9 @@ from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
+from k8slab.policies.feasibility import gpu_feasible, gpu_filters
 from k8slab.policies.player import Player
-from k8slab.policies.plugins import PodTopologySpread
+from k8slab.policies.plugins import Mask, PodTopologySpread
 from k8slab.policies.routed_placer import RoutedPlacer
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.simulation.arriving import Arrivals
@@ -66,6 +68,8 @@ def new_world(
     births = _Births(streams, kubelets)
     workloads = WorkloadController(state, sink, born=births)
     births.workloads = workloads
+    if gpu_filters(policy):
+        workloads.daemon_filter = partial(_has_gpus_for, policy, state)
     births.usage = usage = PodUsage(state, workloads)
     bare = _Bare(state, streams, until_ns)
     for part in parts:
@@ -92,6 +96,23 @@ def _placer(policy: Policy, state: ClusterState, seed: int, cluster: Cluster, pa
     existing = [pods for pods in (cluster.bound, cluster.nominated) if pods is not None]
     used = {policy.for_scheduler(name) for name in pods_by_scheduler([*parts, *existing])}
     return Player(used.pop(), state, seed=seed) if len(used) == 1 else RoutedPlacer(policy, state, seed=seed)
+
+
+def pod_templates(part: Part) -> Workload:
+    """Return pods with every request and label that the pods of a part can have."""
+    if isinstance(part, Workload | PodStream):
+        return part if isinstance(part, Workload) else part.pods
+    schema = ResourceSchema.of(part.requests)
+    return _one_pod(_spec(part, schema), schema)
+
+
+def _one_pod(spec: WorkloadSpec, schema: ResourceSchema) -> Workload:
+    labels = {key: Codes.constant(value, 1) for key, value in spec.labels.items()}
+    return Workload.of([spec.name], spec.request, schema, labels=labels, priority=[spec.priority])
+
+
+def _has_gpus_for(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Mask:
+    return gpu_feasible(policy, state.node_columns(), _one_pod(spec, state.schema).columns(state.schema))
 
 
 def _decides_by_room(policy: Policy, objects: ApiObjects) -> bool:

@@ -12,17 +12,27 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.karpenter.company import Company, alike, company_of
+from k8slab.application.karpenter.devices import TrialDevices
 from k8slab.application.karpenter.pools import Offerings
 from k8slab.application.karpenter.preferences import Preferences, Step, matching
 from k8slab.application.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.devices import asked_units
 from k8slab.domain.karpenter.preferences import Relaxing
 from k8slab.domain.node_template import NodeTemplate, columns_of, named, with_templates
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.compiled import is_static
+from k8slab.policies.feasibility import gpu_filters, tracks_devices
 from k8slab.policies.filtering import Filtering
-from k8slab.policies.plugins import InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
+from k8slab.policies.plugins import (
+    Filter,
+    GpuDeviceFit,
+    InterPodAffinity,
+    NodePorts,
+    NodeResourcesFit,
+    PodTopologySpread,
+)
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
 from k8slab.policies.trying import without_nodes
@@ -54,7 +64,9 @@ class RelationalTrials:
         relaxing: Relaxing,
     ) -> None:  # fmt: skip
         # Descriptions and room are looked at by option: a new node has many.
-        kept = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, NodeResourcesFit)))
+        by_option = (NodeResourcesFit, GpuDeviceFit)
+        self._gpu_filters = gpu_filters(policy) if tracks_devices(policy) else []
+        kept = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, by_option)))
         self._policy = replace(policy.profiles[0], filters=kept)
         self._state = state
         self._provider = provider
@@ -71,13 +83,16 @@ class RelationalTrials:
         queue : places among the scene's pods, by their turns; marked : bool[N], nodes that count as away, with their
         pods; closed : more of them, as the scene numbers nodes
         """
-        if strict and most == 1 and self._compiles:
+        state, gpu = self._state, self._gpu_filters
+        if gpu and not asked_units(state.schema.names, state.pod_request[scene.rows[queue]]).any():
+            gpu = []
+        if strict and most == 1 and self._compiles and not gpu:
             return self._at_once(scene, queue, marked, closed)
         gone = marked.copy()
         gone[scene.nodes.row[list(closed)]] = True
         nodes = without_nodes(self._state.node_columns(), gone)
         pods = Preferences(self._state, scene.rows[queue], self._relaxing)
-        world = _World(self._policy, nodes, pods, self._offerings, self._provider, scene, queue, closed)
+        world = _World(self._policy, nodes, pods, self._offerings, self._provider, scene, queue, closed, gpu)
         found, target = world.place_all(strict=strict, most=most), np.full(len(scene.rows), -1, dtype=np.int64)
         target[queue] = world.target
         return found, target, world.options()
@@ -125,7 +140,7 @@ class _World:
 
     def __init__(
         self, policy: Policy, nodes: NodeColumns, pods: Preferences, offerings: Offerings, provider: NodeProviderPort,
-        scene: Scene, queue: Ints, closed: Sequence[int],
+        scene: Scene, queue: Ints, closed: Sequence[int], gpu_filters: Sequence[Filter],
     ) -> None:  # fmt: skip
         self._policy = policy
         self._nodes = nodes
@@ -142,6 +157,7 @@ class _World:
         self._coming = [named(provider.groups[g].template, f"coming-{k}") for k, g in enumerate(coming)]
         templates = [group.template for group in provider.groups]
         self._templates = columns_of(templates, nodes.schema)
+        self._devices = TrialDevices(gpu_filters, nodes, self._coming, self._templates, pods.columns)
         self._domain, self._spare = _domains(templates, offerings, nodes, pods.columns)
         self._claims: list[NodeTemplate] = []
         self._count: list[int] = []
@@ -184,16 +200,18 @@ class _World:
         if suits is None:
             return STUCK
         room = ((request <= 0) | (request <= self._free)).all(axis=1)
+        room &= self._devices.fit_nodes(pod)[scene.nodes.row]
         nodes = np.flatnonzero(self._open & suits.nodes & room)
         if len(nodes):
             if strict and self._duty[pod] == MOVING and nodes[0] >= scene.nodes.ready:
                 return UPCOMING
             self._free[nodes[0]] -= request
+            self._devices.add_to_node(pod, int(scene.nodes.row[nodes[0]]))
             self._put(pod, int(nodes[0]))
             return 0
         if self._on_claim(pod, c, suits):
             return 0
-        opened = self._new(c, suits)
+        opened = self._new(c, suits._replace(options=self._devices.fit_claim(pod, len(self.left), suits.options)))
         if opened is None:
             return STUCK
         if len(self.left) == most:
@@ -216,6 +234,7 @@ class _World:
         for claim in self._order:
             target = len(self._open) + claim
             options = self.left[claim] & suits.options & self._holds(c, self._used[claim])
+            options = self._devices.fit_claim(pod, claim, options)
             if suits.columns[self._at[target]] and options.any():
                 self.left[claim] = options
                 self._used[claim] = self._used[claim] + self._request[c]
@@ -258,6 +277,8 @@ class _World:
 
     def _put(self, pod: int, target: int) -> None:
         self.target[pod] = target
+        if (claim := target - len(self._open)) >= 0:
+            self._devices.add_to_claim(pod, claim, self.left[claim])
         self._snapshot.assume(pod, self._at[target])
 
     def _renew(self) -> None:

@@ -29,6 +29,7 @@ from k8slab.policies.plugins.gpu import (
     GpuPacking,
     GpuScore,
 )
+from k8slab.policies.plugins.gpu_fit import GpuDeviceFit, GpuModelFit
 from k8slab.policies.plugins.image_locality import ImageLocality
 from k8slab.policies.plugins.inter_pod_affinity import InterPodAffinity
 from k8slab.policies.plugins.node_affinity import NodeAffinity
@@ -62,8 +63,10 @@ __all__ = [
     "FragmentationGradient",
     "GpuBestFit",
     "GpuClustering",
+    "GpuDeviceFit",
     "GpuDevices",
     "GpuDotProduct",
+    "GpuModelFit",
     "GpuPacking",
     "GpuScore",
     "ImageLocality",

@@ -13,16 +13,17 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.columns import PodColumns
-from k8slab.domain.devices import GPU_MEMORY, counts_devices, milli_units
+from k8slab.domain.devices import GPU_MEMORY, milli_units
 from k8slab.errors import InputError
 from k8slab.policies.plugins.base import Decision, Floats, Refusal
+from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
 from k8slab.policies.snapshot import Snapshot
 
 CHOICES: Final = ("fullest", "fragmented", "random")
 
 
 @dataclass(frozen=True)
-class GpuDevices:
+class GpuDevices(GpuDeviceFit):
     """No node whose GPUs are each too full for the pod's share, or too few of them free, or of models it refuses.
 
     choice  : which GPU of the node a share gets: the "fullest" that has it, where least is "fragmented", or a
@@ -56,14 +57,6 @@ class GpuDevices:
         """What decides, as far as it was said."""
         return {field.name: value for field in fields(self) if (value := getattr(self, field.name)) is not None}
 
-    def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no resource counts GPUs."""
-        return not counts_devices(snapshot.nodes.schema.names)
-
-    def label_keys(self, snapshot: Snapshot) -> set[str]:
-        """None: pods are told apart by what they ask."""
-        return set()
-
     def prepare(self, snapshot: Snapshot) -> None:
         """Let the snapshot keep its nodes' devices. Raises InputError for pods that ask memory of shared GPUs."""
         from k8slab.policies.devices import DeviceTable
@@ -74,20 +67,11 @@ class GpuDevices:
         if milli_units(names).any():
             snapshot.devices = DeviceTable(snapshot, self)
 
-    def skips(self, decision: Decision) -> bool:
-        """Whether the pod asks no GPU."""
-        devices = decision.snapshot.devices
-        return devices is None or not devices.asks(decision.pod)
-
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """The nodes of other models, for good, and those without devices to give."""
-        devices = decision.snapshot.devices
-        accepted = decision.at(devices.accepted(decision.pod))
-        free = decision.at(devices.judge(decision.pod, 0)[0])
-        return [
-            Refusal("node(s) didn't have a GPU of a model that the pod accepts", ~accepted, final=True),
-            Refusal("Insufficient free GPU devices", accepted & ~free),
-        ]
+        accepted = has_accepted_model(decision.nodes, decision.pods, decision.pod)
+        free = decision.snapshot.devices.fits(decision.pod, decision.rows)
+        return [Refusal(WRONG_MODEL, ~accepted, final=True), Refusal(NO_DEVICES, accepted & ~free)]
 
 
 def _refuse_memory(pods: PodColumns, resource: int) -> None:
@@ -112,18 +96,18 @@ class GpuScore:
     highest = 100.0
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether nobody keeps devices."""
-        return snapshot.devices is None
+        """Whether the policy lacks GpuDevices, or there are no GPUs."""
+        return not hasattr(snapshot.devices, "scores")
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether nobody keeps devices."""
-        return decision.snapshot.devices is None
+        """Whether the policy lacks GpuDevices, or there are no GPUs."""
+        return self.idle(decision.snapshot)
 
     def raw(self, decision: Decision) -> Floats:
         """The integer score."""
         from k8slab.kernels import gpu
 
-        score = decision.snapshot.devices.judge(decision.pod, getattr(gpu, self.kernel))[1]
+        score = decision.snapshot.devices.scores(decision.pod, getattr(gpu, self.kernel))
         return np.asarray(decision.at(score), dtype=np.float64)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:

@@ -1,0 +1,100 @@
+"""Per-device GPU accounting for the compiled placement loops.
+
+One number per node, its limit, decides whether a GPU request fits: the total size of its idle
+devices if it has any, and otherwise the most that is free on one device. `domain.devices` has the
+NumPy reference (`request_limits`, `default_allocation`).
+
+N nodes, D devices per node, C request classes, P pods. Functions that take `gpus` accept None, for
+which numba compiles them to nothing.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.kernels._jit import borrowing_kernel, inlined_kernel
+
+Ints = npt.NDArray[np.int64]
+Floats = npt.NDArray[np.float64]
+
+
+class Gpus(NamedTuple):
+    """The GPU state of a placement loop, in device units (milli-GPU or GPU memory).
+
+    free  : int64[N, D]  free units of each device
+    size  : int64[N]     units per device; negative if the node's devices are not tracked
+    limit : float64[N]   the largest request that fits
+    want  : float64[C]   the request of each class
+    held  : int64[P, D]  units allocated to each pod
+    """
+
+    free: Ints
+    size: Ints
+    limit: Floats
+    want: Floats
+    held: Ints
+
+
+@borrowing_kernel
+def request_limit(free: Ints, size: int) -> float:
+    """Return the largest request that fits a node. free : int64[D]"""
+    idle, most = 0, 0
+    for device in range(free.shape[0]):
+        idle += size if free[device] == size else 0
+        most = free[device] if free[device] > most else most
+    return np.inf if size < 0 else float(idle if idle > 0 else most)
+
+
+@borrowing_kernel
+def allocate(free: Ints, want: int, held: Ints) -> None:
+    """Move `want` units from `free` to `held`, both int64[D].
+
+    The request goes to the fullest device that can hold it, or else fills the emptiest devices in turn.
+    """
+    best = -1
+    for device in range(free.shape[0]):
+        held[device] = 0
+        if free[device] >= want and (best < 0 or free[device] < free[best]):
+            best = device
+    while want > 0:
+        if best < 0:
+            best = 0
+            for device in range(free.shape[0]):
+                best = device if free[device] > free[best] else best
+        units = want if want < free[best] else free[best]
+        if units <= 0:
+            return
+        held[best] = units
+        free[best] -= units
+        want, best = want - units, -1
+
+
+@borrowing_kernel
+def allocate_all(free: Ints, pods: Ints, node_rows: Ints, wants: Ints, held: Ints) -> None:
+    """Allocate devices to pods in order. free : int64[N, D]; wants : int64[P]; held : int64[P, D]"""
+    for i in range(pods.shape[0]):
+        allocate(free[node_rows[i]], wants[pods[i]], held[pods[i]])
+
+
+@inlined_kernel
+def gpus_fit(gpus: Gpus | None, c: int, node: int) -> bool:
+    """Return whether a node has the devices for a pod of class `c`."""
+    if gpus is not None:
+        return bool(gpus.want[c] <= gpus.limit[node])
+    return True
+
+
+@inlined_kernel
+def charge_gpus(gpus: Gpus | None, pod: int, c: int, node: int, sign: float) -> None:
+    """Allocate a node's devices to a pod of class `c` (sign 1), or release them (sign -1)."""
+    if gpus is not None:
+        free, held = gpus.free[node], gpus.held[pod]
+        if sign > 0:
+            allocate(free, int(gpus.want[c]), held)
+        else:
+            for device in range(free.shape[0]):
+                free[device] += held[device]
+        gpus.limit[node] = request_limit(free, gpus.size[node])

@@ -1,0 +1,148 @@
+"""Constraints that belong to the cluster and the workload, and so apply under every policy.
+
+A run uses an effective policy: the caller's policy plus the filters that its input needs. Input
+without GPU sharing or GPU model constraints needs none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from typing import Final, Literal, NamedTuple, Protocol
+
+import numpy as np
+
+from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.devices import (
+    MOST_DEVICES,
+    SLICE_LABEL,
+    SLICING_LABEL,
+    SPEC_LABEL,
+    WHOLE,
+    asked_units,
+    counts_devices,
+    milli_units,
+)
+from k8slab.domain.resources import ResourceSchema
+from k8slab.errors import UnknownName
+from k8slab.policies.filtering import Filtering
+from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, GpuModelFit, Mask, NodeResourcesFit
+from k8slab.policies.policy import Policy
+from k8slab.policies.snapshot import Snapshot
+
+GpuModel = Literal["devices", "pooled"]
+GPU_MODELS: Final[tuple[GpuModel, ...]] = ("devices", "pooled")
+
+
+class Pods(Protocol):
+    """The columns that `Workload` and `PodColumns` have in common."""
+
+    @property
+    def schema(self) -> ResourceSchema: ...
+    @property
+    def requests(self) -> Ints: ...
+    @property
+    def labels(self) -> Mapping[str, Codes[str]]: ...
+
+
+class Nodes(Protocol):
+    """The parts of a `Cluster` that decide which constraints apply."""
+
+    @property
+    def schema(self) -> ResourceSchema: ...
+    @property
+    def allocatable(self) -> Ints: ...
+    @property
+    def labels(self) -> Mapping[str, Codes[str]]: ...
+    @property
+    def bound(self) -> Pods | None: ...
+    @property
+    def nominated(self) -> Pods | None: ...
+
+
+class GpuConstraints(NamedTuple):
+    """Whether some pod shares a GPU, and whether some pod accepts only certain GPU models."""
+
+    sharing: bool
+    models: bool
+
+    @classmethod
+    def of(cls, node_labels: Mapping[str, Codes[str]], pod_sets: Iterable[Pods | None]) -> GpuConstraints:
+        """Find the constraints of these pods on nodes with these labels."""
+        sharing = models = False
+        for pods in pod_sets:
+            if pods is None or not counts_devices(pods.schema.names):
+                continue
+            asks, milli = asked_units(pods.schema.names, pods.requests) > 0, _milli(pods)
+            sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
+            sharing |= bool((asks & (sliced | (milli == 0) | (milli % WHOLE > 0))).any())
+            if (specs := pods.labels.get(SPEC_LABEL)) is not None:
+                models |= bool(np.array([*map(bool, specs.values), False])[specs.codes[asks]].any())
+        return cls(sharing, models)
+
+    def applied_to(self, policy: Policy) -> Policy:
+        """Return the policy with the filters that enforce these constraints."""
+        return policy.map_profiles(self._with_filters)
+
+    def _with_filters(self, policy: Policy) -> Policy:
+        filters = list(policy.filters)
+        if self.models and not any(isinstance(item, GpuModelFit) for item in filters):
+            # Before the resource check, so that preemption skips nodes of the wrong model.
+            fit = next((index for index, item in enumerate(filters) if isinstance(item, NodeResourcesFit)), 0)
+            filters.insert(fit, GpuModelFit())
+        if self.sharing and not tracks_devices(policy):
+            filters.append(GpuDeviceFit())
+        return policy if len(filters) == len(policy.filters) else replace(policy, filters=tuple(filters))
+
+
+def check_gpu_model(name: object) -> GpuModel:
+    """Return the name of a GPU model option. Raises UnknownName for any other value."""
+    if name not in GPU_MODELS:
+        raise UnknownName("gpu_model", str(name), GPU_MODELS)
+    return "pooled" if name == "pooled" else "devices"
+
+
+def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: Nodes, *workloads: Pods) -> Policy:
+    """Return the policy with the filters that the cluster and the workloads need."""
+    return policy if gpu_model == "pooled" else _constraints(cluster, *workloads).applied_to(policy)
+
+
+def tracks_devices(policy: Policy) -> bool:
+    """Return whether a policy checks each GPU separately."""
+    return any(isinstance(item, GpuDeviceFit) for item in policy.filters)
+
+
+def gpu_filters(policy: Policy) -> list[Filter]:
+    """Return a policy's filters for GPU devices and GPU models."""
+    return [item for item in policy.filters if isinstance(item, GpuDeviceFit | GpuModelFit)]
+
+
+def gpu_feasible(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> Mask:
+    """Return which nodes, bool[N], pass a policy's GPU filters for the first of `pods`."""
+    filters = gpu_filters(policy)
+    return Filtering.of(filters, Decision.on(Snapshot(nodes, pods, filters), 0)).feasible
+
+
+def gpu_model_matters(cluster: Nodes, workload: Pods) -> bool:
+    """Return whether the "devices" and "pooled" models can give different results for this input."""
+    return any(_constraints(cluster, workload))
+
+
+def suits_fgd(cluster: Nodes, workload: Pods) -> bool:
+    """Return whether the workload shares GPUs, and the FGD policies accept its requests and the cluster."""
+    gpus = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // WHOLE
+    requests = [_milli(pods) for pods in (workload, cluster.bound, cluster.nominated) if pods is not None]
+    return bool(
+        0 < gpus <= MOST_DEVICES
+        and (requests[0] % WHOLE).any()
+        and np.array_equal(requests[0], asked_units(workload.schema.names, workload.requests))
+        and not any((milli[milli > WHOLE] % WHOLE).any() for milli in requests)
+    )
+
+
+def _constraints(cluster: Nodes, *workloads: Pods) -> GpuConstraints:
+    return GpuConstraints.of(cluster.labels, (*workloads, cluster.bound, cluster.nominated))
+
+
+def _milli(pods: Pods) -> Ints:
+    return pods.requests @ milli_units(pods.schema.names)

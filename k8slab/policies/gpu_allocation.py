@@ -1,0 +1,200 @@
+"""The GPU devices of a snapshot: what is free on each device, and which devices each pod holds."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.domain.columns import Ints, NodeColumns
+from k8slab.domain.devices import (
+    SLICE_LABEL,
+    SLICING_LABEL,
+    SLICINGS,
+    WHOLE,
+    Held,
+    Slicing,
+    asked_units,
+    default_allocation,
+    request_limits,
+    sliced,
+    tracked_devices,
+)
+from k8slab.policies.snapshot import Crowd, Mask, Snapshot
+
+if TYPE_CHECKING:
+    from k8slab.kernels.gpu_fit import Gpus
+
+# Smaller batches finish in NumPy before numba has loaded.
+_COMPILED_PODS: Final = 512
+
+
+class PodDevices(NamedTuple):
+    """The GPU requests and allocations of P pods.
+
+    want    : int64[P]     requested device units
+    node    : int64[P]     the node of the latest allocation, or -1
+    amounts : int64[P, D]  units of each device
+    slots   : int64[P, D]  MIG slots of each device, as bits
+    """
+
+    want: Ints
+    node: Ints
+    amounts: Ints
+    slots: Ints
+
+
+class GpuAllocation:
+    """Tracks the devices of a snapshot's nodes as pods are added and removed.
+
+    capacity, free : int64[N, D]  device units
+    size    : int64[N]     units per device; negative if the node's devices are not tracked
+    slots   : int64[N, D]  occupied MIG slots, as bits
+    slicing : the MIG layout of each node that has one
+    pods    : the requests and allocations of the snapshot's pending, bound and nominated pods
+    """
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+        names = self._resource_names()
+        self.capacity, self.size = tracked_devices(names, snapshot.nodes.allocatable)
+        self.free, self.slots = self.capacity.copy(), np.zeros_like(self.capacity)
+        layouts = snapshot.domains(SLICING_LABEL)
+        self.slicing: dict[int, Slicing] = {
+            row: layout for name, layout in SLICINGS.items() for row in np.flatnonzero(layouts.equals(name)).tolist()
+        }
+        self.pods: dict[Crowd, PodDevices] = {}
+        for crowd in (snapshot.incoming, snapshot.bound, snapshot.nominated):
+            count = len(crowd.pods)
+            amounts, slots = np.zeros((2, count, self.free.shape[1]), dtype=np.int64)
+            self.pods[crowd] = PodDevices(asked_units(names, crowd.pods.requests), np.full(count, -1), amounts, slots)
+        self.incoming = self.pods[snapshot.incoming]
+        self._load_bound()
+
+    def _resource_names(self) -> tuple[str, ...]:
+        return self._snapshot.nodes.schema.names
+
+    def _load_bound(self) -> None:
+        """Charge the running pods with their recorded devices, or by the default rule if none are recorded."""
+        placed, bound = self._snapshot.placed, self._snapshot.bound
+        if placed.devices is None:
+            self.add_all(bound, np.arange(len(bound.pods)), placed.node_rows)
+            return
+        pods = self._read_bound(placed.devices)
+        np.subtract.at(self.free, placed.node_rows, pods.amounts)
+        if self.slicing:
+            np.add.at(self.slots, placed.node_rows, pods.slots)
+
+    def _read_bound(self, recorded: Held) -> PodDevices:
+        pods = self.pods[self._snapshot.bound]
+        width = min(self.free.shape[1], recorded.amounts.shape[1])
+        pods.node[:] = self._snapshot.placed.node_rows
+        pods.amounts[:, :width], pods.slots[:, :width] = (column[:, :width] for column in recorded)
+        return pods
+
+    def asks(self, pod: int) -> bool:
+        """Return whether a pending pod requests a GPU."""
+        return bool(self.incoming.want[pod])
+
+    def fits(self, pod: int, rows: slice | Ints = slice(None)) -> Mask:
+        """Return which of these nodes have free devices for a pending pod, whatever their model."""
+        fits: Mask = self.incoming.want[pod] <= request_limits(self.free[rows], self.size[rows])
+        if self.slicing and self.asks(pod):
+            for index, node in enumerate(np.arange(len(self.size))[rows].tolist()):
+                if node in self.slicing:
+                    fits[index] = self._slice(self._snapshot.incoming, pod, node, int(self.incoming.want[pod]))[1] > 0
+        return fits
+
+    def most(self, pod: int) -> Ints:
+        """Return the largest request, int64[N], that a pending pod could have on each node."""
+        most, crowd = request_limits(self.free, self.size), self._snapshot.incoming
+        for node, slicing in self.slicing.items():
+            sizes = {size * WHOLE // slicing.slots for size, _ in slicing.profiles.values()}
+            # A pod that names a MIG profile gets that profile or nothing.
+            tried = [int(self.incoming.want[pod])] if _profile(crowd, pod) else sizes
+            most[node] = max((milli for milli in tried if self._slice(crowd, pod, node, milli)[1]), default=0)
+        return most
+
+    def held(self, pod: int, node_row: int) -> Ints:
+        """Return the units, int64[D], that a pod holds on the node it was placed on; zeros for node -1."""
+        return np.asarray(self.incoming.amounts[pod] * (node_row >= 0))
+
+    def held_by(self, crowd: Crowd, pods: Ints) -> Held:
+        """Return the allocations of these placed pods."""
+        return Held(self.pods[crowd].amounts[pods], self.pods[crowd].slots[pods])
+
+    def choice(self, pod: int, node_row: int) -> Ints:
+        """Return the units, int64[D], that a pending pod would get on a node."""
+        return self._choose(self._snapshot.incoming, pod, node_row)[0]
+
+    def compiled(self, want: npt.ArrayLike) -> Gpus:
+        """Return a copy of the state for a placement kernel whose classes request `want`."""
+        from k8slab.kernels.gpu_fit import Gpus
+
+        limit = request_limits(self.free, self.size).astype(np.float64)
+        held = np.zeros(self.incoming.amounts.shape, dtype=np.int64)
+        return Gpus(self.free.copy(), self.size, limit, np.asarray(want, dtype=np.float64), held)
+
+    @property
+    def depends_on_other_resources(self) -> bool:
+        """Whether the device that a pod gets may depend on more than the free devices."""
+        return False
+
+    def move(self, crowd: Crowd, pod: int, node_row: int, by: int) -> None:
+        """Add a pod to a node (by=1) or remove it (by=-1)."""
+        pods = self.pods[crowd]
+        if not pods.want[pod]:
+            return
+        if by > 0 and not self._can_return(crowd, pod, node_row):
+            pods.amounts[pod], pods.slots[pod] = self._choose(crowd, pod, node_row)
+            pods.node[pod] = node_row
+        self.free[node_row] -= by * pods.amounts[pod]
+        self.slots[node_row] += by * pods.slots[pod]
+
+    def add_all(self, crowd: Crowd, rows: Ints, node_rows: Ints) -> None:
+        """Add pods to their nodes in order."""
+        pods = self.pods[crowd]
+        if self.slicing or self.depends_on_other_resources or len(rows) <= _COMPILED_PODS:
+            for pod, node_row in zip(rows.tolist(), node_rows.tolist(), strict=True):
+                self.move(crowd, pod, node_row, 1)
+            return
+        from k8slab.kernels.gpu_fit import allocate_all
+
+        allocate_all(self.free, rows.astype(np.int64), node_rows.astype(np.int64), pods.want, pods.amounts)
+        pods.node[rows] = node_rows
+
+    def _can_return(self, crowd: Crowd, pod: int, node: int) -> bool:
+        """Return whether the pod keeps its devices, because only a dry run removed it from this node."""
+        return crowd is not self._snapshot.nominated and bool(self.pods[crowd].node[pod] == node)
+
+    def _choose(self, crowd: Crowd, pod: int, node: int) -> tuple[Ints, Ints]:
+        """Return the units and the MIG slots, int64[D] each, that a pod gets on a node."""
+        free, want = self.free[node], int(self.pods[crowd].want[pod])
+        amounts, slots = np.zeros_like(free), np.zeros_like(free)
+        if not want or node not in self.slicing:
+            return default_allocation(free, want), slots
+        device, bits = self._slice(crowd, pod, node, want)
+        if bits:
+            amounts[device], slots[device] = min(self.slicing[node].milli_of(bits), max(int(free[device]), 0)), bits
+        return amounts, slots
+
+    def _slice(self, crowd: Crowd, pod: int, node: int, want: int) -> tuple[int, int]:
+        return sliced(self.slicing[node], self.slots[node], self.capacity[node], _profile(crowd, pod), want)
+
+
+def free_devices(nodes: NodeColumns, rows: slice | Ints = slice(None)) -> tuple[Ints, Ints]:
+    """Return the free units, int64[n, D], and the device size, int64[n], of nodes of a `ClusterState`."""
+    assert nodes.devices is not None, "the columns are not those of a state"
+    capacity, size = tracked_devices(nodes.schema.names, nodes.allocatable[:, rows])
+    if not nodes.devices.used.shape[1]:
+        return capacity, size
+    free = -nodes.devices.used[rows]
+    free[:, : capacity.shape[1]] += capacity
+    return free, size
+
+
+def _profile(crowd: Crowd, pod: int) -> str:
+    """Return the MIG profile that a pod names, or an empty string."""
+    profiles = crowd.pods.labels.get(SLICE_LABEL)
+    return (profiles and profiles[pod]) or ""

@@ -1,0 +1,88 @@
+"""Filters that keep GPU placements physically possible. `policies.feasibility` adds them to every policy."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
+from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, asked_units, counts_devices
+from k8slab.policies.gpu_allocation import GpuAllocation
+from k8slab.policies.plugins.base import Decision, Mask, Refusal
+from k8slab.policies.snapshot import Snapshot
+
+WRONG_MODEL: Final = "node(s) didn't have a GPU of a model that the pod accepts"
+NO_DEVICES: Final = "Insufficient free GPU devices"
+
+
+@dataclass(frozen=True)
+class GpuModelFit:
+    """Rejects nodes whose GPU model is not among those in the pod's `gpu-spec` label."""
+
+    name = "GpuModelFit"
+
+    def skips(self, decision: Decision) -> bool:
+        """Return whether the pod accepts every model."""
+        return not _models(decision.pods, decision.pod)
+
+    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+        """Return the nodes with other models. Preemption cannot help there."""
+        return [Refusal(WRONG_MODEL, ~has_accepted_model(decision.nodes, decision.pods, decision.pod), final=True)]
+
+
+@dataclass(frozen=True)
+class GpuDeviceFit:
+    """Rejects nodes where no single GPU can hold the pod's share, or too few GPUs are idle."""
+
+    name = "GpuDeviceFit"
+
+    def idle(self, snapshot: Snapshot) -> bool:
+        """Return whether no resource counts GPUs."""
+        return not counts_devices(snapshot.nodes.schema.names)
+
+    def label_keys(self, snapshot: Snapshot) -> set[str]:
+        """Return no keys: this filter selects no pods by label."""
+        return set()
+
+    def prepare(self, snapshot: Snapshot) -> None:
+        """Make the snapshot track its nodes' devices."""
+        snapshot.devices = GpuAllocation(snapshot)
+
+    def skips(self, decision: Decision) -> bool:
+        """Return whether the pod requests no GPU."""
+        devices = decision.snapshot.devices
+        return devices is None or not devices.asks(decision.pod)
+
+    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+        """Return the nodes without free devices for the pod."""
+        return [Refusal(NO_DEVICES, ~decision.snapshot.devices.fits(decision.pod, decision.rows))]
+
+
+def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
+    """Return which nodes, bool[N], have a GPU model that a pod accepts."""
+    models = _models(pods, pod)
+    accepted = np.full(len(nodes), not models)
+    # Reversed, so that the first label that a node has decides.
+    for label in reversed(MODEL_LABELS) if models else ():
+        if (column := nodes.labels.get(label)) is not None:
+            named = np.array([*map(bool, column.values), False])[column.codes]
+            accepted[named] = np.array([value in models for value in column.values])[column.codes[named]]
+    return accepted
+
+
+def model_codes(pods: PodColumns) -> Codes32:
+    """Return a code, int32[P], for the GPU models that each pod accepts; -1 for pods without the constraint."""
+    specs = pods.labels.get(SPEC_LABEL)
+    if specs is None:
+        return np.broadcast_to(np.int32(-1), len(pods))
+    return np.where(asked_units(pods.schema.names, pods.requests) > 0, specs.codes, np.int32(-1))
+
+
+def _models(pods: PodColumns, pod: int) -> set[str]:
+    specs = pods.labels.get(SPEC_LABEL)
+    if specs is None or not asked_units(pods.schema.names, pods.requests[pod : pod + 1])[0]:
+        return set()
+    return set((specs[pod] or "").split("|")) - {""}
