@@ -30,6 +30,7 @@ from k8slab.experiments.placement import (
 )
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.policies import Policy, Ties, as_policy
+from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.policy import check_seed, check_ties
 from k8slab.units import counted
 
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 
     from k8slab.datasets import Cluster, Workload
 
-CHANGES: Final = ("policy", "seed", "ties", "weights", "requests")
+CHANGES: Final = ("policy", "seed", "ties", "weights", "requests", "gpu_model")
 Changes = Mapping[str, Any]
 
 
@@ -85,7 +86,7 @@ class WhatIf:
             scaled = {"requests": _plain(changes["requests"])} if "requests" in changes else {}
             told[name] = {
                 "policy": placement.policy.arguments(), "seed": placement.seed, "ties": placement.ties,
-                "workload_sha256": placement.workload.content_hash(), **scaled,
+                "workload_sha256": placement.workload.content_hash(), "gpu_model": placement.gpu_model, **scaled,
             }  # fmt: skip
         order = None if first.order is None else first.order.tolist()
         left = None if first.departures is None else first.departures.tolist()
@@ -117,14 +118,15 @@ def what_if(
     departures: npt.ArrayLike | None = None,
     progress: bool | None = None,
     workers: int | None = None,
+    gpu_model: GpuModel = "devices",
 ) -> WhatIf:
     """Place a workload under many variants in one call, in parallel on the cores; gives a WhatIf.
 
     variants : name -> what is changed, {} for nothing:
                "policy": a name or a Policy; "seed": a number; "ties": "lowest" or "random";
-               "weights": {score: weight} on the policy's scores;
+               "weights": {score: weight} on the policy's scores; "gpu_model": "devices" or "pooled";
                "requests": a factor, or {resource: factor}, of what pods ask, rounded up; not of "pods"
-    policy, seed, ties, order, departures : as in `schedule`, for all variants that don't change them
+    policy, seed, ties, order, departures, gpu_model : as in `schedule`, for all variants that don't change them
     workers  : variants at a time, one a core if not given; the result is the same whatever the number
 
     Each placement is the one that `schedule` gives. The columns of cluster and workload are made
@@ -140,7 +142,10 @@ def what_if(
     [['as it is', 200], ['a third more', 187]]
     """
     check_inputs(cluster, workload)
-    plan = _Plan.of(cluster, workload, variants, as_policy(policy), check_seed(seed), ties, order, departures)
+    plan = _Plan.of(
+        cluster, workload, variants, as_policy(policy), check_seed(seed), ties, order, departures,
+        check_gpu_model(gpu_model),
+    )  # fmt: skip
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
     done: dict[str, _Done] = {}
@@ -162,6 +167,7 @@ class _Case:
     policy: Policy
     seed: int
     ties: Ties
+    gpu_model: GpuModel
     workload: Workload
     given: tuple[NodeColumns, PodColumns]
 
@@ -193,6 +199,7 @@ class _Plan:
         ties: Ties | None,
         order: npt.ArrayLike | None,
         departures: npt.ArrayLike | None,
+        gpu_model: GpuModel,
     ) -> _Plan:
         """Raises InputError or UnknownName for what can't be placed."""
         if not isinstance(variants, Mapping) or not variants:
@@ -215,7 +222,8 @@ class _Plan:
                 chosen = chosen.with_weight(plugin, weight)
             rule = changes.get("ties", ties)
             rule = chosen.ties if rule is None else check_ties(rule)
-            cases[name] = _Case(chosen, check_seed(changes.get("seed", seed)), rule, *shared[key])
+            model = check_gpu_model(changes.get("gpu_model", gpu_model))
+            cases[name] = _Case(chosen, check_seed(changes.get("seed", seed)), rule, model, *shared[key])
         return cls(cluster, dict(variants), arrival, leave, cases)
 
     def execute(self, workers: int, bar: ProgressBar, done: dict[str, _Done]) -> None:
@@ -250,7 +258,7 @@ class _Plan:
             placement = place_columns(
                 self.cluster, case.workload, case.policy, case.given,
                 seed=case.seed, ties=case.ties, arrival=self.arrival, path=None, progress=check,
-                leave=self.leave, beside=(len(self.cases) - 1) * len(case.workload),
+                leave=self.leave, beside=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
             )  # fmt: skip
             # Here, and not when all have finished: this takes its time too, and there are other cores.
             return _Done(placement, measured_row(placement, {}))

@@ -13,7 +13,7 @@ from k8slab.datasets.taints import TAINTS_WANTED, parse_taints
 from k8slab.domain.api_parsing import check_kinds, listed
 from k8slab.domain.columns import Codes, Ints, Taints
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema, is_known
+from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, is_known
 from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Span, as_distribution
@@ -56,7 +56,7 @@ class InstanceType:
             if name not in self.resources:
                 raise InputError(f"{self}: no {name}; wanted what pods may use of each of cpu and memory")
         for name, value in self.resources.items():
-            if not is_known(name):
+            if not (is_known(name) or name == GPU):
                 raise InputError(f"{self}: {name!r} is no resource that Kubernetes could have")
             least = int(name in (CPU, MEMORY))
             if amount(name, value, f"{self}, {name}") < least:
