@@ -53,7 +53,7 @@ def test_by_hand():
 def test_a_policy_that_does_not_tell_devices_apart_is_measured_too():
     cluster = cluster_of([(64_000, 9, 2, 0)])
     workload = workload_of([(0, 600, 1, ""), (0, 500, 1, "")], [(0, 0), (0, 0), (1, 0)])
-    curve = gpu_curves(k8slab.schedule(cluster, workload, "best-fit"))
+    curve = gpu_curves(k8slab.schedule(cluster, workload, "best-fit", gpu_model="pooled"))
     assert curve["allocated_percent"].tolist() == [30.0, 60.0, 85.0]
 
 

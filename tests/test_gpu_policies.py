@@ -98,7 +98,7 @@ def test_devices_are_told_apart_where_their_sum_would_do():
     cluster = cluster_of([(64_000, 9, 2, 0)])
     workload = workload_of([(0, 600, 1, ""), (0, 500, 1, "")], [(0, 0), (0, 0), (1, 0)])
     assert k8slab.schedule(cluster, workload, "fgd").node_rows.tolist() == [0, 0, -1]
-    assert k8slab.schedule(cluster, workload, "best-fit").node_rows.tolist() == [0, 0, 0]
+    assert k8slab.schedule(cluster, workload, "best-fit", gpu_model="pooled").node_rows.tolist() == [0, 0, 0]
     told = k8slab.schedule(cluster, workload, "fgd").explain("p-2")
     assert "0/1 nodes are available: 1 Insufficient free GPU devices." in str(told)
 

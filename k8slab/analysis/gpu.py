@@ -2,8 +2,8 @@
 
 The measure is that of "Beware of Fragmentation" (USENIX ATC 2023, §3.1): idle milli that typical
 pods of the workload can't use. Devices follow from the order of arrival: by the policy's own rule
-if it has one, else a share gets the fullest GPU that has it. A policy that doesn't tell devices
-apart may put a pod where no single GPU has its share; it then counts on the idlest.
+if it has one, else a share gets the fullest GPU that has it. With gpu_model="pooled", a
+policy may put a pod where no single GPU has its share; it then counts on the idlest.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ Embedded here  frequency tables only: 15 node shapes and 151 pod shapes (cores, 
                their counts. Node and arrival order are a fixed shuffle, not the trace's. Times,
                QoS and names are not in it; openb(path=DIR) reads the published CSVs instead.
 Counted        GPUs as one scalar resource "gpu" in milli-GPU a node (8 GPUs are 8000). A pod that
-               shares a GPU asks less than 1000. Single devices are not told apart.
+               shares a GPU asks less than 1000. A share must fit on one GPU.
 Source         github.com/alibaba/clusterdata, folder cluster-trace-gpu-v2023. The simulator
                repository github.com/hkust-adsl/kubernetes-scheduler-simulator holds the same CSVs.
 Terms          the trace may be used for research or study; its repository has no licence file. The
@@ -54,7 +54,7 @@ def openb(
     nodes : "gpu", "all" (with the nodes that have no GPU), or a .csv file
 
     Resources are cpu, memory, pods and gpu (milli). Nodes have the label "gpu-model"; pods read
-    from CSVs have the labels "gpu-spec" (models that they ask for, no rule yet) and "qos".
+    from CSVs have the labels "gpu-spec" (the models that they accept) and "qos".
     Raises InputError with file, line and column for what can't be read.
 
     >>> cluster, workload = openb()

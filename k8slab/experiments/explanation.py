@@ -81,7 +81,7 @@ class Explanation:
         second = int(np.argmax(others)) if np.isfinite(others).any() else -1
         return cls(
             pod=placement.workload.names[row],
-            policy=profile.name + ("" if len(placement.policy.profiles) == 1 else f" (profile {profile.scheduler_name})"),
+            policy=profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else ""),
             frame=_frame(judged, names.to_array()),
             chosen=names[node] if node >= 0 else None,
             runner_up=names[second] if second >= 0 else None,
