@@ -22,7 +22,7 @@ from k8slab.application.control_loop import ControlLoop
 from k8slab.application.disruption_budgets import Budget
 from k8slab.application.health_monitor import HealthMonitor
 from k8slab.application.intents import INTENT, Intents
-from k8slab.application.ledger import state_of, update
+from k8slab.application.ledger import lock_of, state_of, update
 from k8slab.application.pod_scheduler import LEAST_USED, PodScheduler
 from k8slab.application.self_healer import EVENTS_KEPT, SelfHealer
 from k8slab.domain.disruption import budget_said
@@ -49,6 +49,7 @@ from k8slab.domain.raft import LogStorePort, NetworkPort, RaftConfig
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import WallClock
+from k8slab.infrastructure.compaction import Compactor
 from k8slab.infrastructure.health import ReportedHealth
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
@@ -99,6 +100,9 @@ class KubernetesOrchestrator:
                   one of the same id and peers goes on where that was. Alone it has the log back and no more: its pods
                   and nodes are in the repositories
     snapshot_every : so many entries after the last snapshot the log is compacted
+    compact     : whether to drop deleted pods and the state's journal periodically, so that memory levels off. This
+                  renumbers the state's pod rows. By default it is on unless you pass repositories or call
+                  add_controller(), because your code may then store rows; pass True if it does not
 
     With peers, what changes the cluster (a binding, a scaling, a restart) is an intent that the leader decides, Raft
     commits and every member carries out, so that each holds the same pods and nodes. Who doesn't lead answers
@@ -134,6 +138,7 @@ class KubernetesOrchestrator:
         network: NetworkPort | None = None,
         store: LogStorePort | None = None,
         snapshot_every: int = SNAPSHOT_EVERY,
+        compact: bool | None = None,
     ) -> None:
         self.clock: ClockPort = clock if clock is not None else WallClock()
         in_background = background if background is not None else clock is None
@@ -170,7 +175,14 @@ class KubernetesOrchestrator:
         self._live: LiveCluster | None = None
         self._heartbeats: ReportedHeartbeats | None = None
         self._healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None = None
-        self._making = threading.Lock()
+        self._compact = compact
+        self._state_is_private = pods is None and nodes is None
+        self._compactor: Compactor | None = None
+        if isinstance(self._state, ClusterState) and self.healer.draining is not None:
+            self._compactor = Compactor(self._state, self._intents)
+            self._compactor.register(self.healer.draining)
+        elif compact:
+            raise InputError("compact=True requires pod and node repositories that share one ClusterState")
         self.metrics = ReportedMetrics(self._state, self.clock) if self._state is not None else None
         self._loop = BackgroundLoop(self._run_due, INTERVAL_S, "k8slab-control")
         if door is not None:
@@ -203,6 +215,7 @@ class KubernetesOrchestrator:
         namespace's quotas or limits keep out; with defaults of a limit range, `pod` says so.
         """
         with self._acting():
+            self._compact_if_due()
             if self._door is None:
                 return self.scheduler.schedule_pod(pod)
             entering = self._door.filled(pod)
@@ -397,12 +410,14 @@ class KubernetesOrchestrator:
 
     def add_controller(self, controller: ControllerPort) -> None:
         """Run a controller of your own on the same calendar, in the same thread. StateConflict if its name is taken."""
+        self._state_is_private = False
         self._control.add(controller)
         self._loop.wake()
 
     @property
     def _controllers(self) -> LiveCluster:
-        with self._making:
+        # Under the state's lock, so that a compaction cannot miss controllers that are being created.
+        with lock_of(self.nodes):
             if self._live is None:
                 draining = self.healer.draining
                 if self._state is None or self.metrics is None or draining is None:
@@ -415,6 +430,8 @@ class KubernetesOrchestrator:
                 self._live = LiveCluster(
                     self._state, self.metrics, self._control, self._stamps, draining, self._intents
                 )
+                if self._compactor is not None:
+                    self._compactor.register(self._live)
             return self._live
 
     # -- consensus ---------------------------------------------------------------
@@ -479,10 +496,9 @@ class KubernetesOrchestrator:
 
     def _run_due(self) -> float | None:
         """One turn of the background thread, if this member leads."""
-        if self._intents is None:
-            return self._control.run_due()
         try:
-            with self._intents.acting():
+            with self._acting():
+                self._compact_if_due()
                 return self._control.run_due()
         except NotLeader:
             return ELECTION_TIMEOUT_S / ELECTION_TICKS
@@ -513,13 +529,20 @@ class KubernetesOrchestrator:
         In a cluster of several, time passes for Raft too, and who doesn't lead only listens.
         """
         if self._intents is None:
+            self._compact_if_due()
             self._control.step()
             return
         if not self._loop.running:
             self.consensus.pass_time()
         # Whoever could not decide now, or lost the lead over it, leaves it to whoever leads next.
         with suppress(NotLeader), self._intents.acting():
+            self._compact_if_due()
             self._control.step()
+
+    def _compact_if_due(self) -> None:
+        enabled = self._state_is_private if self._compact is None else self._compact
+        if enabled and self._compactor is not None:
+            self._compactor.compact_if_due()
 
     def close(self) -> None:
         """End the background threads; returns when they have ended."""

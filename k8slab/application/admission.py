@@ -21,8 +21,9 @@ from k8slab.domain.admission.usage import counts, pod_usage
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort
 from k8slab.domain.resources import PODS, unit_of
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName
 
 Limits = tuple[tuple[str, int], ...]
@@ -99,6 +100,8 @@ class Admission:
         self._seen = state.version
         # Whether room has come back that nobody was told of.
         self._back = False
+        # The state's version at its last compaction, and the deletion times of the pods terminating then.
+        self._checkpoint: tuple[int, dict[int, int]] = 0, {}
 
     def quotas(self, namespace: str) -> tuple[ResourceQuota, ...]:
         """The quotas of a namespace with what is used of them now; UnknownName for one without rules."""
@@ -186,10 +189,35 @@ class Admission:
         self._quotas = {one.namespace: one.quotas for one in self._rules.values()}
         self._seen = state.version
         self.entered(np.flatnonzero(state.pod_alive))
-        self._leaving.clear()
-        for change in state.changes(0):
-            if change.verb == "LEAVING":
-                self._note_leaving(change)
+        grace_ns = self._grace_seconds * SECOND_NS
+        self._leaving = {row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged}
+
+    def _deletion_times(self) -> dict[int, int]:
+        """Return when each pod began to terminate, earliest first."""
+        version, times = self._checkpoint[0], dict(self._checkpoint[1])
+        for change in self._state.changes(version):
+            for row in change.pod_rows.tolist() if change.verb == "LEAVING" else ():
+                times.pop(row, None)
+                if change.value:
+                    times[row] = change.time_ns
+        return times
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Read the rest of the journal and renumber the charged pods."""
+        self._catch_up()
+        self._checkpoint = self._state.version, rows.rekey(self._deletion_times())
+        self._charged, self._leaving = rows.rekey(self._charged), rows.rekey(self._leaving)
+        self._known.clear()
+
+    def join(self, intents: IntentPort) -> None:
+        """Include in Raft snapshots what a compacted journal no longer records."""
+        intents.keep("admission", lambda: self._checkpoint, self._restore)
+
+    def _restore(self, checkpoint: tuple[int, dict[int, int]]) -> None:
+        if checkpoint != self._checkpoint:
+            # This member missed a compaction, so its row numbers are out of date.
+            self._checkpoint = checkpoint
+            self.adopt()
 
     def screen(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
         """bool[n]: which of these pods, that have rows and aren't there yet, may enter; they are charged, one after

@@ -24,6 +24,7 @@ from k8slab.domain.disruption import (
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import ClusterStatePort, ScalePort
+from k8slab.domain.row_map import RowMap
 from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
 
@@ -103,7 +104,21 @@ class DisruptionBudgets:
         self._owners.append(self._owner(budget))
         self.budgets = (*self.budgets, budget)
         self._disrupted.append({})
-        # Who is protected by what is found out anew; what was evicted is remembered.
+        self._reset_members()
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the recorded evictions and drop everything derived from the state."""
+        self._disrupted = [
+            {str(rows[int(pod)]): at_ns for pod, at_ns in disrupted.items() if int(pod) in rows}
+            for disrupted in self._disrupted
+        ]
+        self._counted.clear()
+        self._seen = self._state.version
+        self._reset_members()
+
+    def _reset_members(self) -> None:
+        """Match all pods against the budgets again on the next query."""
+        self._is_protected = np.zeros(0, dtype=np.bool_)
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by.clear()
         self._known = 0

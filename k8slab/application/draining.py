@@ -10,6 +10,7 @@ from k8slab.application.evictor import GRACE_NS, Evictor
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import ClusterStatePort, IntentPort
 from k8slab.domain.replicas import replicate
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName
 
 
@@ -60,6 +61,11 @@ class Draining:
         """Stop draining the node, and let pods come to it again."""
         with self._state.lock:
             self.evictor.uncordon(self._row(node_id), now_ns)
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Pass the renumbering to the budgets and the evictor."""
+        self.budgets.prepare_compaction(rows)
+        self.evictor.prepare_compaction(rows)
 
     def _row(self, node_id: str) -> int:
         row = self._state.node_row(node_id)

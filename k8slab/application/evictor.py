@@ -18,6 +18,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 from k8slab.units import counted
 
@@ -194,6 +195,13 @@ class Evictor:
         """The kubelet of this node is back: what was told to go meanwhile ends now."""
         self._lost.discard(node_row)
         self._end_leaving(node_row)
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the pods that are terminating or waiting to be evicted."""
+        self._ends = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._ends]
+        self._told_before = rows.renumber(self._told_before)
+        for drain in self._drains.values():
+            drain.left, drain.refused = rows.renumber(drain.left).tolist(), rows.rekey(drain.refused)
 
     # -- the loop --------------------------------------------------------------------------
 

@@ -34,6 +34,7 @@ from k8slab.domain.ports import (
 from k8slab.domain.probe_times import Probes
 from k8slab.domain.replicas import replicate
 from k8slab.domain.resources import PODS
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies import Policy
@@ -100,6 +101,8 @@ class LiveCluster:
                 self._state, self.rows, rules, priority_classes, workloads.try_again, limits_of, self.evictor.grace_ns
             )
             admission.adopt()
+            if self._intents is not None:
+                admission.join(self._intents)
             workloads.gate = self._admission = admission
             self._control.add(admission)
             return admission
@@ -173,6 +176,14 @@ class LiveCluster:
                 self._admission.adopt()
             if self._preemption is not None:
                 self._preemption.take_over()
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Pass the renumbering to the controllers that were created here."""
+        for controller in (self.workloads, self._admission, self._preemption):
+            if controller is not None:
+                controller.prepare_compaction(rows)
+        if self._health is not None:
+            self._health.prepare_compaction(rows, self._clock.now())
 
     # -- health -----------------------------------------------------------------------------
 

@@ -28,6 +28,7 @@ from k8slab.domain.ports import (
 )
 from k8slab.domain.probe_times import Probes
 from k8slab.domain.replicas import replicate
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName
 
 
@@ -129,6 +130,12 @@ class LiveHealth:
     def exited(self, rows: Ints, reason: str, now_ns: int) -> None:
         """These containers ended."""
         self.restarts.exited(rows, reason, now_ns)
+
+    def prepare_compaction(self, rows: RowMap, now_ns: int) -> None:
+        """Pass the renumbering to the health controllers."""
+        self._lifecycle.prepare_compaction(rows, now_ns)
+        for controller in (self.restarts, self.prober, self._monitor):
+            controller.prepare_compaction(rows)
 
     def _told(self, row: int, suspected: bool, now_ns: int) -> None:
         if suspected:

@@ -10,6 +10,7 @@ from k8slab.application.preemptor import Preemptor
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.models import Pod
 from k8slab.domain.ports import ClusterStatePort, TimePort
+from k8slab.domain.row_map import RowMap
 
 
 class LivePreemption:
@@ -38,6 +39,10 @@ class LivePreemption:
         store()
         self._preemptor.act(self._state.pod_row(pod.names[0]), found, now_ns)
         return True
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Pass the renumbering to the preemptor."""
+        self._preemptor.prepare_compaction(rows)
 
     def take_over(self) -> None:
         """Go on for another, whose promises and victims the state tells."""

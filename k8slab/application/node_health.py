@@ -13,6 +13,7 @@ from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_lifecycle.heartbeats import STATUS_UNKNOWN
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, HeartbeatPort
+from k8slab.domain.row_map import RowMap
 
 READY: Final = NODE_STATES.index(NodeState.READY)
 UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
@@ -104,6 +105,12 @@ class NodeHealthMonitor:
             state.set_ready(unheard, NEVER)
             for at_ns in np.unique(ready_ns).tolist():
                 self.report(unheard[ready_ns == at_ns], at_ns)
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the pods of unreachable nodes."""
+        for node, (pods, runs, ready) in self._before.items():
+            kept = self._state.pod_alive[pods]
+            self._before[node] = rows.renumber(pods), runs[kept], ready[kept]
 
     def _suspect(self, row: int, now_ns: int) -> None:
         state = self._state

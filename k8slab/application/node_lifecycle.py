@@ -31,6 +31,7 @@ from k8slab.domain.node_lifecycle.zones import (
     zone_key,
 )
 from k8slab.domain.ports import VERBS, ClusterStatePort, EventSinkPort, Record
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
@@ -67,7 +68,7 @@ class NodeLifecycleController:
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
         "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_states", "_timers",
-        "_evicted_ns", "_were_silent", "_zone_of", "_zones",
+        "_evicted_ns", "_initial", "_were_silent", "_zone_of", "_zones",
     )  # fmt: skip
 
     def __init__(
@@ -98,7 +99,9 @@ class NodeLifecycleController:
         self._pass_ns: int | None = None
         # The NoExecute taints of nodes that have any, as of the version of the state that was seen last.
         self._evicting: dict[int, Taints] = {}
-        self._seen = 0
+        self._seen = state.version
+        # Nodes that had NoExecute taints from the start; the journal may no longer record them.
+        self._initial = [row for row in self._there(state.node_alive) if _no_execute(self._taints(row))]
         # Up to this version nothing was done that concerns them.
         self._passed = 0
         # Each node's pods that are to go, and the heap of when; a timer that isn't the pod's counts no more.
@@ -134,10 +137,18 @@ class NodeLifecycleController:
         self._changed.add(node_row)
         self._pass_soon(now_ns)
 
+    def prepare_compaction(self, rows: RowMap, now_ns: int) -> None:
+        """Read the rest of the journal and renumber the eviction timers."""
+        self._read_journal(now_ns)
+        self._seen = self._state.version
+        self._timers = {node: rows.rekey(timers) for node, timers in self._timers.items()}
+        due = [(at_ns, number, node, timer, rows.renumber(pods)) for at_ns, number, node, timer, pods in self._due]
+        self._due = sorted(entry for entry in due if len(entry[-1]))
+
     # -- the loop --------------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._changed or (self._state.version != self._passed and self._evicts_others()):
+        if self._changed or self._initial or (self._state.version != self._passed and self._evicts_others()):
             return now_ns
         times = [] if self._pass_ns is None else [self._pass_ns]
         if self._due:
@@ -156,11 +167,7 @@ class NodeLifecycleController:
         self._changed.clear()
         # Nodes that went evict nobody, and thousands go in a week.
         self._evicting = {row: taints for row, taints in self._evicting.items() if self._state.node_alive[row]}
-        done = self._state.record(self._seen)
-        for row in self._concerned(done):
-            self._watch(row, now_ns)
-        if self._were_silent and self._may_tip_zones(done) and not self._is_as_passed():
-            self._pass_soon(now_ns)
+        self._read_journal(now_ns)
         if self._pass_ns is not None and self._pass_ns <= now_ns:
             self._pass_ns = None
             self._pass(now_ns)
@@ -168,6 +175,14 @@ class NodeLifecycleController:
             self._queues[zone].hand_out(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
         self._fire(now_ns)
         self._seen = self._state.version
+
+    def _read_journal(self, now_ns: int) -> None:
+        done = self._state.record(self._seen)
+        initial, self._initial = self._initial, []
+        for row in sorted({*initial, *self._concerned(done)}):
+            self._watch(row, now_ns)
+        if self._were_silent and self._may_tip_zones(done) and not self._is_as_passed():
+            self._pass_soon(now_ns)
 
     # -- taints -------------------------------------------------------------------------------
 

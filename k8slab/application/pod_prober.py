@@ -14,6 +14,7 @@ from k8slab.application.pod_restarts import PodRestarts
 from k8slab.domain.columns import NEVER, Codes32, Ints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.probe_times import Life, Probes, verdicts
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
 # What the kubelet's kill makes of a container: 128 + SIGKILL.
@@ -88,6 +89,15 @@ class PodProber:
             if row in self._ill:
                 self._ill[row] = self._ill[row][0], now_ns
                 self._foresee(row, now_ns)
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the pods that fail their probes."""
+        self._plan, self._ill = rows.rekey(self._plan), rows.rekey(self._ill)
+        self._due = sorted(
+            (at_ns, number, rows[row], start_ns, what)
+            for at_ns, number, row, start_ns, what in self._due
+            if row in rows
+        )
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._due[0][0] if self._due else None

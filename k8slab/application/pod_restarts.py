@@ -12,6 +12,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.restart_backoff import Backoff, BackoffEntry, moves_on, restart_after_exit
+from k8slab.domain.row_map import RowMap
 
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
@@ -67,6 +68,10 @@ class PodRestarts:
         policies = self._policy_of(rows) if self._policy_of is not None else ["Always"] * len(rows)
         at = [self._decide(row, policy, exit_code, now_ns) for row, policy in zip(rows.tolist(), policies, strict=True)]
         self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code)
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the back-off entries."""
+        self._entries = rows.rekey(self._entries)
 
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:
         bound_ns = int(self._state.pod_started[row])

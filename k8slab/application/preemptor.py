@@ -14,6 +14,7 @@ from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import Codes, Codes32, Ints, PodColumns, Taints
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.row_map import RowMap
 from k8slab.policies import Policy
 from k8slab.policies.compiled import allowed_nodes
 from k8slab.policies.plugins.gpu_fit import model_codes
@@ -134,6 +135,11 @@ class Preemptor:
             for pod, node in zip(promises.pods.rows.tolist(), promises.node_rows.tolist(), strict=True):
                 there = state.pods_on(node)
                 self._waits[pod] = _Wait(there[state.pod_leaving[there] != 0], self._node_is(node))
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the nominated pods and their victims."""
+        waits = rows.rekey(self._waits)
+        self._waits = {pod: wait._replace(victims=rows.renumber(wait.victims)) for pod, wait in waits.items()}
 
     def _kinds(self, pod_rows: Ints) -> Codes32:
         """int32[n]: equal numbers for pods of which no filter tells one from another."""

@@ -19,6 +19,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 
@@ -130,6 +131,9 @@ class WorkloadController:
         # What pods are made with where somebody sizes them; the workload's own description stays in its spec.
         self._sized: dict[int, Ints] = {}
         self._seen = state.version
+        # The state's version at its last compaction, and the number of pods per workload dropped so far.
+        self._journal_start = 0
+        self._dropped: Counter[int] = Counter()
         for spec in specs:
             self.add(spec)
 
@@ -236,14 +240,26 @@ class WorkloadController:
         self._pods = [rows[owner_of[rows] == owner].tolist() for owner in range(count)]
         for owner in self._numbered:
             self._numbered[owner] = {row: _number_of(state.pod_name(row)) for row in self._pods[owner]}
-        self._made = np.bincount(owner_of[owner_of >= 0], minlength=count).tolist()
+        made = self._dropped + Counter(owner_of.tolist())
+        self._made = [made[owner] for owner in range(count)]
         self._members, self._gone = (rows, owner_of[rows].copy()), []
         self._succeeded, self._failed = [0] * count, [0] * count
         self._setbacks.clear()
-        self._seen = 0
+        self._seen = self._journal_start
         self._read()
         self._seen = state.version
         self._dirty.update(range(count))
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the pods, and count the dropped ones so that their names are not reused."""
+        assert all(spec.kind == "Deployment" for spec in self._specs), "only Deployments survive a compaction"
+        state, made = self._state, self._made
+        self._journal_start = state.version
+        self.adopt()  # a Raft follower does not track pods
+        self._made = list(map(max, made, self._made))
+        self._pods = [rows.renumber(pods).tolist() for pods in self._pods]
+        self._members = rows.renumber(self._members[0]), self._members[1]
+        self._dropped.update(state.pod_owner[~state.pod_alive].tolist())
 
     # -- the loop ------------------------------------------------------------------------
 

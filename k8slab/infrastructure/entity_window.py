@@ -43,6 +43,7 @@ from k8slab.domain.instants import from_ns
 from k8slab.domain.models import NODE_STATES, POD_PHASES, Node, Pod, PodPhase, utc_now
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.row_map import RowMap
 from k8slab.domain.taints import taint_text, toleration_text
 from k8slab.state import ClusterState
 from k8slab.units import bytes_to_mib, milli_to_cores
@@ -84,6 +85,13 @@ class EntityWindow:
     def records(self) -> Records:
         """What all windows on this state keep beside its columns."""
         return self._records
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Renumber the saved pods. All windows on the state share the result."""
+        records = self._records
+        records.pods = rows.rekey(records.pods)
+        stranded = {node: set(rows.renumber(pods).tolist()) for node, pods in records.stranded.items()}
+        records.stranded = {node: pods for node, pods in stranded.items() if pods}
 
     # -- pods ----------------------------------------------------------------
 

@@ -37,7 +37,11 @@ class ReportedHealth:
     def report_failure(self, pod_id: str) -> None:
         """Say that a running pod has failed."""
         with self._lock:
-            self._failed[pod_id] = NEVER if self._clock is None else self._clock.now()
+            self._failed.pop(pod_id, None)
+            self._failed[pod_id] = now_ns = NEVER if self._clock is None else self._clock.now()
+            # A Raft follower never collects its reports, so expired ones are dropped here.
+            while now_ns - self._failed[oldest := next(iter(self._failed))] > FRESH_NS:
+                del self._failed[oldest]
 
     def report_heartbeat(self, node_id: str) -> None:
         """Say that a node lives, once."""

@@ -14,6 +14,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, TimePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.infrastructure.recent_reports import RecentReports
 from k8slab.units import cores_to_milli, mib_to_bytes
 
 # As long as a report is taken for what a pod uses; then there is no sample of it.
@@ -32,21 +33,21 @@ class ReportedMetrics:
         self._state = state
         self._clock = clock
         self._lock = threading.Lock()
-        self._used: dict[str, tuple[dict[str, int], int]] = {}
-        self._values: dict[str, tuple[int, int]] = {}
+        self._used: RecentReports[dict[str, int]] = RecentReports(FRESH_NS)
+        self._values: RecentReports[int] = RecentReports(FRESH_NS)
 
     def report_usage(self, pod_id: str, cpu: float, memory: float) -> None:
         """Say what a pod uses now, in cores and MiB."""
         used = {CPU: cores_to_milli(cpu), MEMORY: mib_to_bytes(memory)}
         with self._lock:
-            self._used[pod_id] = used, self._clock.now()
+            self._used.put(pod_id, used, self._clock.now())
 
     def report_metric(self, name: str, value: float) -> None:
         """Say what a metric of an object or from outside is now; of pods, what each is on average."""
         if not math.isfinite(value):
             raise InputError(f"metric {name!r}: {value!r}; wanted a number")
         with self._lock:
-            self._values[name] = round(value * 1000), self._clock.now()
+            self._values.put(name, round(value * 1000), self._clock.now())
 
     def resources(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> tuple[Ints, Ints]:
         names = [self._state.schema.names[r] for r in resources]
@@ -54,8 +55,8 @@ class ReportedMetrics:
         taken_ns = np.full(len(pod_rows), NEVER)
         with self._lock:
             for place, row in enumerate(pod_rows.tolist()):
-                told = self._used.get(self._state.pod_name(row))
-                if told is not None and now_ns - told[1] <= FRESH_NS:
+                told = self._used.get(self._state.pod_name(row), now_ns)
+                if told is not None:
                     used[:, place] = [told[0].get(name, 0) for name in names]
                     taken_ns[place] = told[1]
         return used, taken_ns
@@ -70,8 +71,8 @@ class ReportedMetrics:
 
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
         with self._lock:
-            told = self._values.get(name)
-        if told is None or now_ns - told[1] > FRESH_NS:
+            told = self._values.get(name, now_ns)
+        if told is None:
             from k8slab.domain.autoscaling.values import MetricUnavailable
 
             raise MetricUnavailable("no_value", f"nobody said what {name!r} is in the last minute")

@@ -17,11 +17,12 @@ _FEW: Final = 512
 class BoundRows:
     """Rows among which all bound pods are: by the node they were on at the last sorting, and those bound since."""
 
-    def __init__(self) -> None:
+    def __init__(self, bound: npt.ArrayLike = ()) -> None:
+        """Start with the pods that were bound before the journal's first entry."""
         self._rows = np.zeros(0, dtype=np.int64)
         self._nodes = np.zeros(0, dtype=np.int64)
-        self._recent = np.zeros(0, dtype=np.int64)
-        self._count = 0
+        self._recent = np.array(bound, dtype=np.int64)
+        self._count = len(self._recent)
         self._known = 0
         # By node, what was answered since anything happened: who takes one away asks several times.
         self._answered: dict[int, list[int]] = {}

@@ -11,8 +11,10 @@ from k8slab import kernels
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import VERBS
 from k8slab.errors import StateConflict
+from k8slab.state.bound_rows import BoundRows
 from k8slab.state.columns import PENDING, RUNNING, SUCCEEDED
 from k8slab.state.invariants import check
+from k8slab.state.journal import Journal
 from k8slab.state.node_verbs import NodeVerbs
 from k8slab.state.pod_verbs import PodVerbs
 
@@ -25,7 +27,7 @@ _VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VE
 class ClusterState(NodeVerbs, PodVerbs):
     """Nodes and pods as columns; a dozen verbs are the only writers, each asserts its rule.
 
-    A row number is given once and never reused: a removed node or pod keeps its
+    Row numbers are stable until `compact` is called: a removed node or pod keeps its
     row with `alive` False. requested = requests of bound pods + foreign usage.
     Of devices that pods share, such as GPUs, it knows who holds which; see k8slab.domain.devices.
     Every verb takes `lock`, and a verb that raises has changed nothing. Arrays
@@ -80,6 +82,24 @@ class ClusterState(NodeVerbs, PodVerbs):
                     "node hasn't the room"
                 )
             self.journal.append_many(firsts[:entries], at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
+
+    def compact(self) -> None:
+        """Drop removed pods, unused label values and the journal.
+
+        The remaining pods are renumbered from 0 in their current order. Node rows and `version` do not change.
+        Pods that have not arrived yet are dropped too, so a simulation never compacts its state.
+        """
+        with self.lock:
+            kept = np.flatnonzero(self.pod_alive)
+            for name, column in vars(self).items():
+                if name.startswith("_pod_"):
+                    column.keep(kept)
+            self._devices.keep_pods(kept)
+            self._node_labels.keep(np.arange(self.node_count))
+            self._node_taints.keep(np.arange(self.node_count))
+            self._plain_specs = np.ones(1, dtype=np.bool_)
+            self._bound = BoundRows(np.flatnonzero(self.pod_node >= 0))
+            self.journal = Journal(dropped=self.version)
 
     def check(self) -> None:
         """Recompute every aggregate the slow way and assert that the columns agree."""

@@ -72,6 +72,11 @@ class DeviceLedger:
         self._held.extend(count)
         self._held_slots.extend(count)
 
+    def keep_pods(self, rows: Ints) -> None:
+        """Drop all but these pod rows."""
+        self._held.keep(rows)
+        self._held_slots.keep(rows)
+
     def _widen(self, width: int) -> None:
         for grid in (self._capacity, self._used, self._slots, self._held, self._held_slots):
             grid.widen(width)

@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.ports import VERBS, Change, Record
+from k8slab.errors import StateConflict
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -33,13 +34,17 @@ class Journal:
                       BOUND the bits of the devices that the pod got; else 0
     """
 
-    def __init__(self) -> None:
+    # The number of earlier entries that a compaction dropped. The class default serves older pickles.
+    dropped = 0
+
+    def __init__(self, dropped: int = 0) -> None:
+        self.dropped = dropped
         self._data: list[npt.NDArray[Any]] = [np.empty(0, dtype=dtype) for _, dtype in _FIELDS]
         self._length = 0
         # The row at which each entry begins.
         self._first = array("q")
         # How many verbs were recorded, a batch counting as one.
-        self.entries = 0
+        self.entries = dropped
         # The changes that were read last, and the number of the first.
         self._told: tuple[int, list[Change]] = 0, []
 
@@ -61,7 +66,7 @@ class Journal:
         """Record verbs of several instants, each on one row. firsts : where among them each entry begins"""
         start = self._write(len(at_ns), at_ns, verbs, pod_rows, node_rows, value)
         self._first.frombytes((firsts + start).tobytes())
-        self.entries = len(self._first)
+        self.entries = self.dropped + len(self._first)
 
     def _write(self, count: int, *given: Any) -> int:
         """So many more rows, field by field; gives the first of them."""
@@ -93,8 +98,16 @@ class Journal:
             told += self._read(begin + len(told))
         return told[since - begin :]
 
+    def _position(self, entry: int) -> int:
+        if entry < self.dropped:
+            raise StateConflict(
+                f"Cannot read changes since version {entry:,}: the state was compacted at version {self.dropped:,}. "
+                "Create the orchestrator with compact=False to keep its full history."
+            )
+        return entry - self.dropped
+
     def _read(self, since: int) -> list[Change]:
-        edges = [*self._first[since:], self._length]
+        edges = [*self._first[self._position(since) :], self._length]
         time_ns, verb, pod, node, value = self._data
         return [
             self._change(VERBS[verb.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
@@ -109,12 +122,12 @@ class Journal:
 
     def pods_since(self, since: int) -> Ints:
         """int64[]: the pods of all verbs but the first `since`, in their order; -1 where none was meant."""
-        start = self._first[since] if since < self.entries else self._length
+        start = self._first[self._position(since)] if since < self.entries else self._length
         return self._data[2][start : self._length]
 
     def record(self, since: int) -> Record:
         """All verbs but the first `since`, row by row."""
-        start = self._first[since] if since < self.entries else self._length
+        start = self._first[self._position(since)] if since < self.entries else self._length
         at_ns, verb, pod, node, _ = self._data
         rows = slice(start, self._length)
         return Record(verb[rows], pod[rows], node[rows], at_ns[rows])

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.columns import Codes, Ints, Names
 
 V = TypeVar("V", bound=Hashable)
 
@@ -49,6 +49,11 @@ class Column:
             self._data[..., start:stop] = values
         self._length, self.view = stop, self._data[..., :stop]
 
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows."""
+        self._data = self.view = self.view.take(rows, axis=-1)
+        self._length = len(rows)
+
 
 class Rows2D:
     """A table whose first axis grows by doubling: one row a pod."""
@@ -70,6 +75,10 @@ class Rows2D:
             self._data = grown
         self._data[start:stop] = values
         self._length = stop
+
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows."""
+        self._data, self._length = self.view[rows], len(rows)
 
 
 class Grid:
@@ -98,6 +107,10 @@ class Grid:
         if self._length > len(self._data):
             more = max(self._length, 2 * len(self._data)) - len(self._data)
             self._data = np.pad(self._data, ((0, more), (0, 0)))
+
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows."""
+        self._data, self._length = self.view[rows], len(rows)
 
 
 class CodeColumn(Generic[V]):
@@ -140,6 +153,15 @@ class CodeColumn(Generic[V]):
             self._told = Codes(self._codes.view, self._told.values)
         return self._told
 
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows, and the values that none of them has."""
+        self._codes.keep(rows)
+        codes = self._codes.view
+        used, codes[codes >= 0] = np.unique(codes[codes >= 0], return_inverse=True)
+        self._values = [self._values[code] for code in used.tolist()]
+        self._index = {value: code for code, value in enumerate(self._values)}
+        self._told = Codes(codes, tuple(self._values))
+
 
 class LabelTable:
     """One CodeColumn a label key, all of the same length."""
@@ -178,6 +200,13 @@ class LabelTable:
     def get_one(self, key: str) -> Codes[str] | None:
         """One label, None if no row ever had it."""
         return self._columns[key].get() if key in self._columns else None
+
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows, and the keys and values that none of them has."""
+        for column in self._columns.values():
+            column.keep(rows)
+        self._columns = {key: column for key, column in self._columns.items() if column.get().values}
+        self._length = len(rows)
 
 
 class _Labels(Mapping[str, Codes[str]]):
@@ -239,6 +268,12 @@ class NameTable:
     def take(self, rows: npt.NDArray[Any]) -> Names:
         """The names of these rows, made when asked for while they can be."""
         return Names([self[row] for row in rows.tolist()]) if self._later else self._first.take(rows)
+
+    def keep(self, rows: Ints) -> None:
+        """Drop all but these rows."""
+        self._later = [self[row] for row in rows.tolist()]
+        self._rows = {name: row for row, name in enumerate(self._later)}
+        self._first, self._all, self._listed = Names([]), Names([]), []
 
     def snapshot(self) -> Names:
         """All names; made anew only when names came."""
