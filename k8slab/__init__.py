@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from k8slab import raft as raft
     from k8slab import simulation as simulation
     from k8slab.datasets.cluster import Cluster as Cluster
+    from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
     from k8slab.domain.models import AutoScalingConfig as AutoScalingConfig
     from k8slab.domain.models import ConsensusRole as ConsensusRole
@@ -104,6 +105,7 @@ _HOMES = {
     "compare": "k8slab.experiments.compare",
     "get_kubernetes_orchestrator": "k8slab.facade",
     "policy_from_configuration": "k8slab.policies.profile",
+    "read_inputs": "k8slab.datasets.inputs",
     "removable_nodes": "k8slab.experiments.removable_nodes",
     "rerun": "k8slab.experiments.compare",
     "schedule": "k8slab.experiments.placement",

@@ -295,7 +295,8 @@ PUBLIC = [
     "ResourceSchema", "ScalingDirection", "SelfHealingEvent", "Simulation", "WhatIf", "Workload", "__version__",
     "analysis", "array", "backtest", "check_linearizable", "compare", "datasets", "errors", "filter_plugin",
     "get_kubernetes_orchestrator", "infrastructure", "kernel", "label", "policy", "policy_from_configuration",
-    "policy_names", "raft", "removable_nodes", "rerun", "schedule", "score_plugin", "simulation", "taint", "what_if",
+    "policy_names", "raft", "read_inputs", "removable_nodes", "rerun",
+    "schedule", "score_plugin", "simulation", "taint", "what_if",
 ]  # fmt: skip
 
 

@@ -11,12 +11,15 @@ import numpy as np
 import pytest
 
 from k8slab import Cluster, Workload
-from k8slab.datasets.kubernetes.dump import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.requests import pod_request
 from k8slab.domain.columns import Taint, Toleration
 from k8slab.errors import InputError, QuantityError
 from tests.support.dumps import changed, container, dump, node, pod
 from tests.support.paths import SHARED
+
+# test_manifests.py checks the notices.
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 DUMPS = SHARED / "data" / "kubernetes"
 GOLDEN = SHARED / "conformance" / "kube-scheduler"
@@ -29,8 +32,8 @@ def request(made, bound=False):
 # -- what a pod asks -------------------------------------------------------
 
 
-def test_containers_add_up_and_are_rounded_once():
-    assert request(pod("p", containers=[container(cpu="0.4m")] * 3)) == {"cpu": 2, "pods": 1}
+def test_containers_add_up_after_each_quantity_is_rounded():
+    assert request(pod("p", containers=[container(cpu="0.4m")] * 3)) == {"cpu": 3, "pods": 1}
     both = [container(cpu="100m", memory="1Mi"), container(cpu=1, memory="0.5Mi")]
     assert request(pod("p", containers=both)) == {"cpu": 1100, "memory": 3 * 2**19, "pods": 1}
     assert request(pod("p", containers=[{"name": "main"}])) == {"pods": 1}
@@ -111,7 +114,7 @@ def test_a_dump_makes_a_cluster():
             pod("broken", "a", phase="Failed"),
             pod("lost", "gone"),
             pod("waits", phase="Pending"),
-            {"kind": "Job", "metadata": {"name": "j"}},
+            {"kind": "CronJob", "metadata": {"name": "j"}},
         )
     )
     assert cluster.schema.names == ("cpu", "memory", "pods", "nvidia.com/gpu")
@@ -128,7 +131,7 @@ def test_a_dump_makes_a_cluster():
     assert cluster.requested().T.tolist() == [[200, 2**21, 2, 0], [2000, 2**30, 1, 0]]
     assert cluster.source == (
         "a dump: 2 nodes, 3 bound pods; passed over 1 pod without a node, 2 finished pods, "
-        "1 pod on nodes that are not in it, 1 object of other kinds (Job)"
+        "1 pod on nodes that are not in it, 1 object of other kinds (CronJob)"
     )
     state = cluster.new_state()
     state.check()
@@ -201,7 +204,7 @@ def test_lists_of_many_kinds_and_several_documents():
     lists = [{"kind": f"{one['kind']}List", "apiVersion": "v1", "items": [{**one, "kind": None}]} for one in objects]
     text = "\n".join(map(json.dumps, lists)) + "\n\n"
     assert Cluster.from_kubernetes(io.StringIO(text)).content_hash() == once.content_hash()
-    with pytest.raises(InputError, match="not a JSON dump: Expecting value"):
+    with pytest.raises(InputError, match="not JSON: Expecting value"):
         Cluster.from_kubernetes(io.StringIO(text + "and more"))
 
 
@@ -220,7 +223,7 @@ def test_yaml_of_several_documents(tmp_path):
         dump(node("a"), pod("p", "a"))
     ).content_hash()  # fmt: skip
     path.write_text("kind: [")
-    with pytest.raises(InputError, match=r"dump\.yaml: neither JSON nor YAML"):
+    with pytest.raises(InputError, match=r"dump\.yaml: not YAML"):
         Cluster.from_kubernetes(path)
 
 
@@ -251,12 +254,6 @@ def test_labels_that_yaml_takes_for_something_else_are_texts():
     told = "kind: Node\nmetadata: {name: a, labels: {spot: true, rack: 7, empty: }}\nstatus: {allocatable: {cpu: 1}}\n"
     labels = Cluster.from_kubernetes(io.StringIO(told)).labels
     assert {key: labels[key][0] for key in ("spot", "rack", "empty")} == {"spot": "true", "rack": "7", "empty": ""}
-
-
-def test_yaml_without_pyyaml_names_the_extra(monkeypatch):
-    monkeypatch.setitem(__import__("sys").modules, "yaml", None)
-    with pytest.raises(InputError, match=r"YAML needs pyyaml: pip install 'k8slab\[yaml\]'"):
-        Cluster.from_kubernetes(io.StringIO("kind: List"))
 
 
 # -- workloads -------------------------------------------------------------
@@ -360,16 +357,16 @@ CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
         (changed(pod("p", "a"), CPU_OF_MAIN, "9E"),
          "Pod default/p: 9,000,000,000,000,000,000,000 of cpu; wanted less than 2^63"),
         (changed(pod("p", "a"), CPU_OF_MAIN[:-1], ["1"]),
-         "Pod default/p: spec.containers[0].resources.requests is ['1']; wanted an object"),
+         "Pod default/p: spec.containers[0].resources.requests is a list; wanted an object"),
         (changed(pod("p", "a"), CPU_OF_MAIN[:-2], "big"),
-         "Pod default/p: spec.containers[0].resources is 'big'; wanted an object"),
+         "Pod default/p: spec.containers[0].resources is a string; wanted an object"),
         (changed(pod("p", "a"), ("spec", "containers"), {}), "Pod default/p: spec.containers is {}; wanted a list"),
         (changed(pod("p", "a"), ("spec", "containers", 0), 3),
          "Pod default/p: spec.containers[0] is 3; wanted an object"),
         (changed(pod("p", "a"), ("spec", "priority"), "high"),
          "Pod default/p: spec.priority is 'high'; wanted a whole number of 32 bits"),
-        (changed(pod("p", "a"), ("spec",), "x"), "Pod default/p: spec is 'x'; wanted an object"),
-        (changed(pod("p", "a"), ("metadata",), "x"), "Pod number 1 of the dump: metadata is 'x'; wanted an object"),
+        (changed(pod("p", "a"), ("spec",), "x"), "Pod default/p: spec is a string; wanted an object"),
+        (changed(pod("p", "a"), ("metadata",), "x"), "Pod number 1 of the dump: metadata is a string; wanted an"),
         (changed(node("b"), ("spec", "unschedulable"), "no"), "Node b: spec.unschedulable is 'no'; wanted true or"),
         (changed(pod("p", "a"), ("spec", "tolerations"), [{"operator": "Is"}]),
          "Pod default/p: spec.tolerations[0].operator is 'Is'; wanted one of Equal, Exists"),
@@ -379,7 +376,7 @@ CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
          "Node b: status.allocatable.memory: '8Gb' is no quantity"),
         (changed(node("b"), ("spec", "taints"), [{"key": "k", "effect": "Never"}]),
          "Node b: spec.taints[0].effect is 'Never'; wanted one of NoSchedule"),
-        (changed(node("b"), ("metadata", "labels"), "x"), "Node b: metadata.labels is 'x'; wanted an object"),
+        (changed(node("b"), ("metadata", "labels"), "x"), "Node b: metadata.labels is a string; wanted an object"),
         (node("a"), "Node a stands twice"),
         (3, "List.items[1] is int; wanted an object"),
     ],
@@ -394,10 +391,10 @@ def test_a_bad_object_is_named_with_its_field(made, message):
 @pytest.mark.parametrize(
     ("source", "message"),
     [
-        ("nowhere.json", "cannot read a dump from 'nowhere.json': No such file"),
-        (io.StringIO("{]"), "not a JSON dump"),
+        ("nowhere.json", "cannot read a dump from 'nowhere.json': there is no such file"),
+        (io.StringIO("{]"), "not JSON"),
         (io.StringIO("[1]"), "no Kubernetes object with a kind"),
-        (io.BytesIO(b"\x1f\x8bnonsense"), "not a JSON dump"),
+        (io.BytesIO(b"\x1f\x8bnonsense"), "the gzip data is corrupt"),
         ({"kind": "List", "items": {}}, "List.items is dict; wanted a list"),
         ({"kind": "List", "items": []}, "no nodes in it (it is empty)"),
         (dump(pod("p")), "no nodes in it (1 Pod)"),

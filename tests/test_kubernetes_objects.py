@@ -32,7 +32,7 @@ from k8slab.domain.pod_spec import (
     SpreadConstraint,
 )
 from k8slab.domain.selectors import node_terms_mask, selects
-from k8slab.errors import InputError, OutputError
+from k8slab.errors import InputError, InputWarning, OutputError
 from tests.kube.filters import Constraint
 from tests.kube.objects import PREFERRED, REQUIRED, node_selector_matches, requirements, selector_matches
 from tests.kube.objects import Cluster as TwinCluster
@@ -40,6 +40,9 @@ from tests.kube.objects import Pod as TwinPod
 from tests.strategies import at_least
 from tests.support.dumps import changed, container, dump, node, pod
 from tests.support.paths import SHARED
+
+# test_manifests.py checks the notices.
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 RECORDED = SHARED / "conformance" / "kube-scheduler"
 MIB = 2**20
@@ -431,14 +434,14 @@ TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecutio
         (selecting(operator="Near"), f"{RULE}.operator is 'Near'; wanted one of In, NotIn, Exists, DoesNotExist"),
         (selecting(operator=None), f"{RULE}.operator is None; wanted"),
         (selecting(key=5), f"{RULE}.key is 5; wanted a text"),
-        (selecting(values="v"), f"{RULE}.values is 'v'; wanted a list"),
+        (selecting(values="v"), f"{RULE}.values is a string; wanted a list"),
         (selecting(values=[True]), f"{RULE}.values[0] is True; wanted a text"),
         (selecting(values=[]), f"{RULE}.values is []; wanted one value or more for In"),
-        (selecting(operator="Exists"), f"{RULE}.values is ['v']; wanted no values for Exists"),
+        (selecting(operator="Exists"), f"{RULE}.values is a list; wanted no values for Exists"),
         (near(labelSelector=[]), f"{NEAR}.labelSelector is []; wanted an object"),
         (near(labelSelector={"matchLabels": {"k": 1}}), f"{NEAR}.labelSelector.matchLabels.k is 1; wanted a text"),
-        (near(namespaceSelector="x"), f"{NEAR}.namespaceSelector is 'x'; wanted an object"),
-        (near(namespaces="x"), f"{NEAR}.namespaces is 'x'; wanted a list"),
+        (near(namespaceSelector="x"), f"{NEAR}.namespaceSelector is a string; wanted an object"),
+        (near(namespaces="x"), f"{NEAR}.namespaces is a string; wanted a list"),
         (near(namespaces=[1]), f"{NEAR}.namespaces[0] is 1; wanted a text"),
         (near(topologyKey=None), f"{NEAR}.topologyKey is None; wanted a text"),
         (near(topologyKey=""), f"{NEAR}.topologyKey is ''; wanted a text"),
@@ -460,7 +463,7 @@ TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecutio
         (spreading(topologyKey=None), f"{EVEN}.topologyKey is None; wanted a text"),
         (spreading(topologyKey=""), f"{EVEN}.topologyKey is ''; wanted a text"),
         (spreading(nodeTaintsPolicy="Maybe"), f"{EVEN}.nodeTaintsPolicy is 'Maybe'; wanted one of Honor, Ignore"),
-        (spreading(matchLabelKeys="v"), f"{EVEN}.matchLabelKeys is 'v'; wanted a list"),
+        (spreading(matchLabelKeys="v"), f"{EVEN}.matchLabelKeys is a string; wanted a list"),
         ({"topologySpreadConstraints": {}}, "spec.topologySpreadConstraints is {}; wanted a list"),
         (on_port(hostPort="80"), f"{PORT}.hostPort is '80'; wanted a whole number from 0 to 65,535"),
         (on_port(hostPort=65536), f"{PORT}.hostPort is 65536; wanted"),
@@ -471,7 +474,7 @@ TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecutio
         (on_port(hostPort=80, hostIP=1), f"{PORT}.hostIP is 1; wanted a text"),
         ({"containers": [container(image=5)]}, "spec.containers[0].image is 5; wanted a text"),
         ({"nodeSelector": {"disk": 1}}, "spec.nodeSelector.disk is 1; wanted a text"),
-        ({"nodeSelector": "disk"}, "spec.nodeSelector is 'disk'; wanted an object"),
+        ({"nodeSelector": "disk"}, "spec.nodeSelector is a string; wanted an object"),
         ({"affinity": []}, "spec.affinity is []; wanted an object"),
         ({"schedulingGates": [{}]}, "spec.schedulingGates[0].name is None; wanted a text"),
         ({"preemptionPolicy": "Maybe"}, "spec.preemptionPolicy is 'Maybe'; wanted one of PreemptLowerPriority, Never"),
@@ -498,7 +501,7 @@ TIME = "wanted a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
         (changed(pod("p"), STARTED, "2026-01-01T00:00:00"), "status.startTime is '2026-01-01T00:00:00'; wanted"),
         (changed(pod("p"), STARTED, "0001-01-01T00:00:00Z"), "status.startTime is '0001-01-01T00:00:00Z'; wanted"),
         (changed(pod("p"), STARTED, 5), "status.startTime is 5; wanted"),
-        (changed(pod("p"), ("status", "conditions"), "x"), "Pod default/p: status.conditions is 'x'; wanted a list"),
+        (changed(pod("p"), ("status", "conditions"), "x"), "Pod default/p: status.conditions is a string"),
         (changed(pod("p"), OWNED, [{"controller": "yes"}]), "ownerReferences[0].controller is 'yes'; wanted true or"),
         (changed(pod("p"), OWNED, [{"controller": True, "kind": "Job", "name": "j"}]),
          "Pod default/p: metadata.ownerReferences[0].apiVersion is None; wanted a text"),
@@ -515,8 +518,8 @@ def test_a_bad_field_around_a_pods_spec_is_named(made, message):
     [
         (changed(node("b"), ("status", "images"), [{"names": ["a"], "sizeBytes": -1}]),
          "Node b: status.images[0].sizeBytes is -1; wanted a whole number from 0"),
-        (changed(node("b"), ("status", "images"), [{"names": "a"}]), "Node b: status.images[0].names is 'a'; wanted a"),
-        (api("Service", "s", {"selector": ["app"]}), "Service shop/s: spec.selector is ['app']; wanted an object"),
+        (changed(node("b"), ("status", "images"), [{"names": "a"}]), "Node b: status.images[0].names is a string"),
+        (api("Service", "s", {"selector": ["app"]}), "Service shop/s: spec.selector is a list; wanted an object"),
         (api("Service", "s", {"selector": {"app": 1}}), "Service shop/s: spec.selector.app is 1; wanted a text"),
         (api("ReplicationController", "r", {"selector": {"app": None}}),
          "ReplicationController shop/r: spec.selector.app is None; wanted a text"),
@@ -529,7 +532,7 @@ def test_a_bad_field_around_a_pods_spec_is_named(made, message):
         (api("PodDisruptionBudget", "b", status={"disruptedPods": []}),
          "PodDisruptionBudget shop/b: status.disruptedPods is []; wanted an object"),
         (api("PodDisruptionBudget", "b", {"selector": "x"}),
-         "PodDisruptionBudget shop/b: spec.selector is 'x'; wanted an object"),
+         "PodDisruptionBudget shop/b: spec.selector is a string; wanted an object"),
         (changed(OBJECTS[0], ("metadata", "labels"), []), "Namespace shop: metadata.labels is []; wanted an object"),
         (api("Service", None), "Service number 1 of the dump: metadata.name is None; wanted a name"),
     ],
@@ -541,9 +544,9 @@ def test_a_bad_field_of_another_object_is_named(made, message):
 
 
 @pytest.mark.parametrize("made", OBJECTS[2:], ids=lambda made: made["metadata"]["name"])
-def test_no_object_may_stand_twice(made):
+def test_repeated_object_is_reported(made):
     named = f"{made['kind']} {made['metadata']['namespace'] or 'default'}/{made['metadata']['name']}"
-    with pytest.raises(InputError, match=f"{named} stands twice"):
+    with pytest.warns(InputWarning, match=f"more than once: {named}"):
         Cluster.from_kubernetes(dump(node("a"), made, made))
     elsewhere = changed(made, ("metadata", "namespace"), "other")
     assert Cluster.from_kubernetes(dump(node("a"), made, elsewhere)).objects != NOTHING
@@ -667,7 +670,7 @@ def test_a_file_of_objects_that_is_none_says_so(tmp_path, text):
 
 def test_objects_that_can_not_be_written_say_so(tmp_path):
     (tmp_path / "nodes.csv.objects.json").mkdir()
-    with pytest.raises(OutputError, match="cannot write the cluster's objects to"):
+    with pytest.raises(OutputError, match="cannot write the cluster to"):
         full_cluster().save(tmp_path / "nodes.csv")
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab.analysis.frames import check_frame
-from k8slab.datasets.kubernetes.dump import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.moving import moving_labels
 from k8slab.domain.api_objects import ApiObjects, DisruptionBudget
 from k8slab.domain.columns import Codes

@@ -122,7 +122,7 @@ def test_a_job_goes_where_its_selector_says():
         ({"nodeSelector": ["ssd"]}, r"Deployment default/web: spec\.nodeSelector"),
         ({"topologySpreadConstraints": [{**EVEN, "maxSkew": 0}]}, r"Deployment default/web: .*maxSkew"),
         ({"topologySpreadConstraints": [{"maxSkew": 1}]}, r"topologyKey"),
-        ("ssd", r"Deployment 'web': spec='ssd'; wanted keys and values"),
+        ("ssd", r"Deployment 'web': spec is a string; wanted keys and values"),
     ],
 )
 def test_what_cannot_be(spec, message):

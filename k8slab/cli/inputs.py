@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -14,43 +15,41 @@ if TYPE_CHECKING:
 
 
 _CLUSTER_HELP = (
-    "The nodes: CSV or parquet with the columns node, cpu_milli, memory_bytes and any other resources; or what "
-    "kubectl get nodes,pods -A prints as JSON or YAML. Default: the embedded openb cluster."
+    "The nodes: a table (CSV or Parquet with the columns node, cpu, memory), the JSON or YAML output of "
+    "kubectl get nodes,pods -A, a folder such as a cluster-info dump, or - for stdin. Can be repeated. "
+    "Default: the embedded openb cluster."
 )
-
-
 _WORKLOAD_HELP = (
-    "The pods as they arrive: CSV or parquet with the columns pod, cpu_milli, memory_bytes and any other resources; "
-    "or kubectl's output. Default: the pending pods of kubectl's --cluster, or the pods of openb."
+    "The pods to place: a table (columns pod, cpu, memory), manifests such as Deployments, a folder of manifests, "
+    "or - for stdin. Can be repeated. Default: the pending pods of --cluster, or else its movable running pods."
 )
 
-
-ClusterFile = Annotated[Path | None, typer.Option("--cluster", metavar="FILE", help=_CLUSTER_HELP)]
-
-
-WorkloadFile = Annotated[Path | None, typer.Option("--workload", metavar="FILE", help=_WORKLOAD_HELP)]
+ClusterFile = Annotated[list[Path] | None, typer.Option("--cluster", metavar="PATH", help=_CLUSTER_HELP)]
+WorkloadFile = Annotated[list[Path] | None, typer.Option("--workload", metavar="PATH", help=_WORKLOAD_HELP)]
 
 
-def load_inputs(cluster: Path | None, workload: Path | None) -> tuple[Cluster, Workload, str]:
-    """The cluster, the workload, and the Python that loads them."""
-    from k8slab.datasets import Cluster, Workload, openb
+def load_inputs(
+    cluster: list[Path] | None, workload: list[Path] | None, schedulers: Collection[str] = ()
+) -> tuple[Cluster, Workload, str]:
+    """Return the cluster, the workload, and Python code that loads them.
 
-    if cluster is None and workload is None:
-        nodes, pods = openb()
-        return nodes, pods, "cluster, workload = k8slab.datasets.openb()"
-    if cluster is None:
+    `schedulers` names the schedulers whose pods are placed; by default, the default scheduler.
+    """
+    from k8slab.datasets import openb
+    from k8slab.datasets.inputs import read_inputs
+    from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER
+
+    if not cluster and not workload:
+        return *openb(), "cluster, workload = k8slab.datasets.openb()"
+    if not cluster:
         raise InputError("--workload needs a --cluster to run on: give both, or neither for the embedded openb")
-    nodes, nodes_code = _load(Cluster, cluster)
-    if workload is None and not _is_dump(cluster):
-        raise InputError(f"--cluster {str(cluster)!r} has no pods in it: give --workload too")
-    pods, pods_code = _load(Workload, workload or cluster)
-    return nodes, pods, f"cluster = {nodes_code}\nworkload = {pods_code}"
+    names = sorted(set(schedulers)) or [DEFAULT_SCHEDULER]
+    nodes, pods = read_inputs(cluster, workload or None, schedulers=names)
+    arguments = [_literal(paths) for paths in (cluster, workload) if paths]
+    if names != [DEFAULT_SCHEDULER]:
+        arguments.append(f"schedulers={names!r}")
+    return nodes, pods, f"cluster, workload = k8slab.read_inputs({', '.join(arguments)})"
 
 
-def _load(kind: Any, path: Path) -> tuple[Any, str]:
-    method = "from_kubernetes" if _is_dump(path) else "load"
-    return getattr(kind, method)(path), f"k8slab.{kind.__name__}.{method}({str(path)!r})"
-
-
-def _is_dump(path: Path) -> bool:
-    return bool({".json", ".yaml", ".yml"} & {suffix.lower() for suffix in path.suffixes})
+def _literal(paths: list[Path]) -> str:
+    return repr(str(paths[0]) if len(paths) == 1 else [str(path) for path in paths])

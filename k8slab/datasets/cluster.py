@@ -21,7 +21,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.columns import NOT_STARTED, Codes, Ints, Names, Taints
 from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, asked_units
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
@@ -158,7 +158,7 @@ class Cluster:
         """
         from k8slab.datasets.synthetic import synthetic_cluster
 
-        return synthetic_cluster(nodes, zones, seed)
+        return Cluster.of(**synthetic_cluster(nodes, zones, seed))
 
     @classmethod
     def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Cluster:
@@ -200,27 +200,42 @@ class Cluster:
 
     @classmethod
     def from_kubernetes(cls, source: str | PathLike[str] | Mapping[str, Any] | Any) -> Cluster:
-        """The nodes of a dump with the pods bound or promised to them: `kubectl get nodes,pods -A -o json`.
+        """Read nodes and their bound and nominated pods, as printed by `kubectl get nodes,pods -A -o json`.
 
-        source : path (.json, .yaml, also .gz), open file, or the parsed object or objects; lists of one kind
-                 or of several. Namespaces, services, replication controllers, replica sets,
-                 stateful sets, disruption budgets and priority classes count too where they are in it. Objects of
-                 other kinds, finished pods and pods on nodes that the dump lacks are passed over;
-                 `.source` says how many.
+        Namespaces, Services, controllers, PodDisruptionBudgets and PriorityClasses are used too. To read a
+        cluster together with a workload, use `k8slab.read_inputs`.
 
-        A node is as ready as its taints say, as for kube-scheduler: a Ready condition counts only
-        with the taint that belongs to it.
+        Parameters
+        ----------
+        source : path, open file, parsed objects, or a list of these
+            JSON or YAML, which may be compressed with gzip. A path can name a folder; "-" is standard input.
+
+        Raises
+        ------
+        InputError
+            If an object is invalid. The message names the file, the object and the field.
+
+        Warns
+        -----
+        InputWarning
+            For input that is skipped or not modeled. `notices` holds the same messages.
+
+        Notes
+        -----
+        As in kube-scheduler, a node's Ready condition counts only together with the corresponding taint.
 
         `nvidia.com/gpu`, `nvidia.com/mig-...` and `aliyun.com/gpu-mem` are counted as kube-scheduler counts them. A
-        node's `alibabacloud.com/gpu-count` becomes the resource "gpu", 1000 milli each, which pods ask by the
-        annotations gpu-milli, gpu-count and gpu-card-model of that prefix; a bound pod's GPUs are those of gpu-index
+        node's `alibabacloud.com/gpu-count` becomes the resource "gpu", 1000 milli each, which pods request with the
+        annotations gpu-milli, gpu-count and gpu-card-model of that prefix. A bound pod holds the GPUs in gpu-index
         or ALIYUN_COM_GPU_MEM_IDX.
-
-        Raises InputError with kind, namespace/name and field of an object that can't be read.
         """
-        from k8slab.datasets.kubernetes import cluster_from_kubernetes
+        from k8slab.datasets.kubernetes.pipeline import cluster_columns
 
-        return cluster_from_kubernetes(source)
+        columns = cluster_columns(source)
+        for key in ("bound", "nominated"):
+            columns[key] = columns[key] and Workload.of(**columns[key])
+        emit_warnings(columns["notices"])
+        return Cluster.of(**columns)
 
     def __len__(self) -> int:
         return len(self.names)

@@ -17,7 +17,7 @@ import numpy as np
 
 from k8slab import limits
 from k8slab.datasets import _parts
-from k8slab.datasets.workload import Workload, checked_count
+from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
@@ -40,7 +40,7 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
     processor; those that never ran are left out with a notice. The user is the namespace, "job" a label.
     Raises InputError with file and line for what is no such log.
     """
-    cores = checked_count("cores_per_pod", cores_per_pod)
+    cores = _parts.checked_count("cores_per_pod", cores_per_pod)
     file = Path(path)
     logged = _without_parts(_read(file))
     jobs = logged[(logged[:, _RUN] > 0) & (_processors(logged) > 0)]

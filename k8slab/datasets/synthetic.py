@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets import _parts
-from k8slab.datasets.cluster import Cluster
-from k8slab.datasets.workload import Workload, checked_count
+from k8slab.datasets._parts import checked_count
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.limits import PODS as POD_LIMIT
+
+if TYPE_CHECKING:
+    from k8slab.datasets.cluster import Cluster
 
 GIB: Final = 2**30
 MIB: Final = 2**20
@@ -33,8 +35,8 @@ SPAN: Final = (0.25, 1.75)
 LARGEST_SHARE: Final = 1 / 7
 
 
-def synthetic_cluster(nodes: int, zones: int, seed: int) -> Cluster:
-    """See Cluster.synthetic."""
+def synthetic_cluster(nodes: int, zones: int, seed: int) -> dict[str, Any]:
+    """Return the arguments of Cluster.of for Cluster.synthetic."""
     nodes, zones, seed = checked_count("nodes", nodes), checked_count("zones", zones), checked_count("seed", seed, 0)
     NODES.check(nodes, "Cluster.synthetic")
     shape = np.arange(nodes) % len(SHAPES)
@@ -42,33 +44,33 @@ def synthetic_cluster(nodes: int, zones: int, seed: int) -> Cluster:
     rng.shuffle(shape)
     zone = _parts.sealed((np.arange(nodes) % min(zones, nodes)).astype(np.int32))
     names = tuple(f"zone-{number + 1}" for number in range(min(zones, nodes)))
-    return Cluster.of(
-        Names(prefix="node-", count=nodes),
-        _parts.sealed(np.ascontiguousarray(np.array(SHAPES, dtype=np.int64).T[:, shape])),
-        labels={ZONE: Codes(zone, names)},
-        source=f"Cluster.synthetic({nodes}, zones={zones}, seed={seed})",
-    )
+    return {
+        "names": Names(prefix="node-", count=nodes),
+        "allocatable": _parts.sealed(np.ascontiguousarray(np.array(SHAPES, dtype=np.int64).T[:, shape])),
+        "labels": {ZONE: Codes(zone, names)},
+        "source": f"Cluster.synthetic({nodes}, zones={zones}, seed={seed})",
+    }
 
 
-def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | None) -> Workload:
-    """See Workload.synthetic."""
+def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | None) -> dict[str, Any]:
+    """Return the arguments of Workload.of for Workload.synthetic."""
     pods = checked_count("pods", pods)
     POD_LIMIT.check(pods, "Workload.synthetic")
     classes, seed = min(checked_count("classes", classes), pods), checked_count("seed", seed, 0)
-    if cluster is not None and not isinstance(cluster, Cluster):
+    if cluster is not None and not hasattr(cluster, "new_state"):
         raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster, or None")
     rng = np.random.default_rng([seed, 2])
-    where = cluster or synthetic_cluster(-(-pods // 10), zones=3, seed=0)
+    room, largest = _room(cluster, pods) if cluster else _default_room(pods)
     code = _zipf_classes(pods, classes, rng)
-    requests = _class_requests(np.bincount(code, minlength=classes), where, rng)
+    requests = _class_requests(np.bincount(code, minlength=classes), room, largest, rng)
     team = rng.integers(NAMESPACES, size=classes).astype(np.int32)
     sized = "" if cluster is None else f", sized for {len(cluster):,} nodes given"
-    return Workload.of(
-        Names(prefix="pod-", count=pods),
-        _parts.sealed(requests[code]),
-        namespaces=Codes(_parts.sealed(team[code]), tuple(f"team-{n + 1}" for n in range(NAMESPACES))),
-        source=f"Workload.synthetic({pods}, classes={classes}, seed={seed}){sized}",
-    )
+    return {
+        "names": Names(prefix="pod-", count=pods),
+        "requests": _parts.sealed(requests[code]),
+        "namespaces": Codes(_parts.sealed(team[code]), tuple(f"team-{n + 1}" for n in range(NAMESPACES))),
+        "source": f"Workload.synthetic({pods}, classes={classes}, seed={seed}){sized}",
+    }
 
 
 def _zipf_classes(pods: int, classes: int, rng: np.random.Generator) -> Ints:
@@ -81,10 +83,9 @@ def _zipf_classes(pods: int, classes: int, rng: np.random.Generator) -> Ints:
     return code
 
 
-def _class_requests(counts: Ints, cluster: Cluster, rng: np.random.Generator) -> Ints:
+def _class_requests(counts: Ints, room: list[float], largest: list[int], rng: np.random.Generator) -> Ints:
     """int64[C, 3]: distinct cpu, memory and one pod, so that `counts` pods of each class fill the cluster."""
     pods, classes = int(counts.sum()), len(counts)
-    room, largest = _room(cluster, pods)
     columns, steps = [], []
     for r, units in enumerate((_CPU_STEPS, _MEMORY_STEPS)):
         mean = room[r] / pods
@@ -105,6 +106,13 @@ def _below(size: npt.NDArray[np.float64], mean: float, limit: float) -> npt.NDAr
     if most <= limit:
         return size
     return mean + (size - mean) * ((limit - mean) / (most - mean)) if mean < limit else size * (limit / most)
+
+
+def _default_room(pods: int) -> tuple[list[float], list[int]]:
+    """Return `_room` of an empty synthetic cluster with one node per ten pods."""
+    allocatable = synthetic_cluster(-(-pods // 10), zones=3, seed=0)["allocatable"][:2]
+    totals = zip(map(float, allocatable.sum(axis=1)), (CPU_FILL, MEMORY_FILL), strict=True)
+    return [total - (1.0 - fill) * total for total, fill in totals], allocatable.max(axis=1).tolist()
 
 
 def _room(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:

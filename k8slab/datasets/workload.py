@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Collection, Iterable, Mapping, Sized
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
@@ -18,7 +18,7 @@ from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import tolerations_text
 from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Ints, Names, PodColumns, Tolerations
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
@@ -167,7 +167,7 @@ class Workload:
         """
         from k8slab.datasets.synthetic import synthetic_workload
 
-        return synthetic_workload(pods, classes, seed, cluster)
+        return Workload.of(**synthetic_workload(pods, classes, seed, cluster))
 
     @classmethod
     def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Workload:
@@ -210,23 +210,39 @@ class Workload:
         cls,
         source: str | PathLike[str] | Mapping[str, Any] | Any,
         which: Literal["pending", "all", "given"] = "pending",
-        scheduler: str | None = None,
+        scheduler: str | Collection[str] | None = None,
     ) -> Workload:
-        """The pods of a dump (`kubectl get pods -A -o json`), oldest first.
+        """Read the pods of manifests or of a dump, oldest first. Controllers are expanded into pods.
 
-        source    : path (.json, .yaml, also .gz), open file, or the parsed object or objects
-        which     : "pending", the pods that wait for a node; "all" that aren't finished, as if none
-                    were placed yet; or "given", the same in the dump's order, where the node that a
-                    pod names is a wish
-        scheduler : those with this schedulerName alone. By default pending ones are "default-scheduler"'s,
-                    as kube-scheduler leaves others' alone, and the rest is everybody's. `.source` says how
-                    many were passed over
+        Only the objects in `source` are considered. If the nodes, running pods, LimitRanges or
+        PriorityClasses are in another input, use `k8slab.read_inputs`.
 
-        Raises InputError with kind, namespace/name and field of an object that can't be read.
+        Parameters
+        ----------
+        source : path, open file, parsed objects, or a list of these
+            JSON or YAML, which may be compressed with gzip. A path can name a folder; "-" is standard input.
+        which : {"pending", "all", "given"}, default "pending"
+            "pending" selects the pods that wait for a node. "all" selects every unfinished pod, as if none were
+            placed yet. "given" selects the same pods in input order, and keeps `nodeName` as a constraint.
+        scheduler : str or collection of str, optional
+            Select only pods with such a `schedulerName`. By default, "pending" selects the pods of
+            "default-scheduler", and the other modes those of every scheduler.
+
+        Raises
+        ------
+        InputError
+            If an object is invalid. The message names the file, the object and the field.
+
+        Warns
+        -----
+        InputWarning
+            For input that is skipped or not modeled. `notices` holds the same messages.
         """
-        from k8slab.datasets.kubernetes import workload_from_kubernetes
+        from k8slab.datasets.kubernetes.pipeline import workload_columns
 
-        return workload_from_kubernetes(source, which, scheduler)
+        columns = workload_columns(source, which, scheduler)
+        emit_warnings(columns["notices"])
+        return Workload.of(**columns)
 
     def __len__(self) -> int:
         return len(self.names)
@@ -425,10 +441,3 @@ class Workload:
     @cached_property
     def _classes(self) -> tuple[Ints, Ints]:
         return _parts.request_classes(self.requests)
-
-
-def checked_count(what: str, count: int, least: int = 1) -> int:
-    """The count, if it is one; else an InputError that says what was wanted."""
-    if isinstance(count, bool) or not isinstance(count, int | np.integer) or count < least:
-        raise InputError(f"{what}={count!r}: wanted a whole number, {least} or more")
-    return int(count)

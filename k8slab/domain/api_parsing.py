@@ -8,9 +8,11 @@ nothing, so it is kept as it stands unless `strict` is asked for.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from dataclasses import fields
+from numbers import Number
 from typing import Any, Final, Never
 
 import numpy as np
@@ -24,6 +26,7 @@ _FIELD_OPERATORS: Final = ("In", "NotIn")
 _WHEN: Final = ("DoNotSchedule", "ScheduleAnyway")
 _POLICIES: Final = ("Honor", "Ignore")
 _TERM: Final = ("matchExpressions", "matchFields")
+_SHORT_WORD: Final = re.compile(r"[\w.:/%+,-]{0,48}")
 # Whether numbers and names may be any: for recorded objects that no API server has seen.
 UNVALIDATED: Final[ContextVar[bool]] = ContextVar("unvalidated", default=False)
 # What a field that is declared so must hold, and the words for it.
@@ -34,9 +37,32 @@ _KINDS: Final[Mapping[str, tuple[Any, str]]] = {
 }
 
 
+def describe(value: object) -> str:
+    """Describe a value for an error message without exposing secrets.
+
+    Numbers and single short words are quoted. For anything else, only the type is given.
+
+    >>> describe("Nevr"), describe(3), describe({"env": "..."}), describe("TOKEN=abc")
+    ("'Nevr'", '3', 'an object', 'a string')
+    """
+    if isinstance(value, str):
+        return repr(value) if _SHORT_WORD.fullmatch(value) else "a string"
+    if isinstance(value, Mapping):
+        return "an object" if value else "{}"
+    if isinstance(value, list | tuple):
+        return "a list" if value else "[]"
+    return repr(value) if value is None or isinstance(value, Number) else f"of type {type(value).__name__}"
+
+
+def describe_type(value: object) -> str:
+    """Describe a value found in place of an object or a list. A string there may hold anything: it is not quoted."""
+    return "a string" if isinstance(value, str) else describe(value)
+
+
 def refuse(path: str, found: object, wanted: str) -> Never:
-    """Raises the InputError of one field."""
-    raise InputError(f"{path} is {found!r}; wanted {wanted}")
+    """Raise the InputError of one field."""
+    shown = describe_type(found) if wanted.startswith(("an object", "a list")) else describe(found)
+    raise InputError(f"{path} is {shown}; wanted {wanted}")
 
 
 def selector_of(found: object, path: str) -> Selector | None:

@@ -9,13 +9,14 @@ cluster. What comes out is written down in the form of what was recorded, and co
 from __future__ import annotations
 
 import json
+import warnings
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import UNVALIDATED
-from k8slab.errors import InputError
+from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.conformance import Case, Difference, Outcome, raised, records
 
 if TYPE_CHECKING:
@@ -102,7 +103,9 @@ def actual(scenario: Mapping[str, Any]) -> Json:
     """What the library makes of a scenario, in the form of its `expect`."""
     token = UNVALIDATED.set("unvalidated" in (scenario.get("tags") or ()))
     try:
-        return _actual(scenario)
+        # Recorded cases contain finished pods and pods on missing nodes on purpose.
+        with warnings.catch_warnings(action="ignore", category=InputWarning):
+            return _actual(scenario)
     finally:
         UNVALIDATED.reset(token)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import MISSING, dataclass, fields, is_dataclass, replace
 from functools import partial
 from importlib import import_module, resources
 from pathlib import Path
@@ -13,7 +13,9 @@ import numpy as np
 
 from k8slab.application.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.datasets import Cluster, Workload
+from k8slab.datasets.inputs import classify, read_pending, read_workload
 from k8slab.datasets.taints import parse_tolerations
+from k8slab.domain.api_parsing import describe
 from k8slab.domain.columns import Codes
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
@@ -24,6 +26,7 @@ from k8slab.files.text import read_text
 from k8slab.limits import PODS
 from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
 from k8slab.policies import Policy, as_policy, is_policy_file, policy
+from k8slab.policies.routing import scheduler_names
 from k8slab.simulation.arrivals import ARRIVALS, Replay
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.hpa_manifest import autoscaler_arguments
@@ -93,8 +96,9 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
     # A path in the scenario is relative to the scenario; an override is relative to the working directory.
     base = reader.folder if overrides.get("policy") is None else Path()
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base)
-    cluster = reader.cluster(settings)
-    parts = reader.parts(settings, cluster)
+    reader = replace(reader, schedulers=scheduler_names([chosen]))
+    cluster, traces = reader.cluster_and_traces(settings)
+    parts = [*traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; wanted at least one trace, stream, {', '.join(WORKLOADS)}")
     until = settings.get("until", "1d")
@@ -128,10 +132,30 @@ class _Reader:
 
     source: str
     folder: Path
+    schedulers: tuple[str, ...] = ()
 
     # -- the parts ---------------------------------------------------------------------
 
-    def cluster(self, settings: Table) -> Cluster:
+    def cluster_and_traces(self, settings: Table) -> tuple[Cluster, list[Workload]]:
+        """Read [cluster] and [[trace]]. All Kubernetes objects form one set, and their pods one trace."""
+        nodes = self.cluster(settings)
+        traces: list[Workload] = []
+        manifests: list[Path] = []
+        position = 0
+        for table, where in self.tables(settings, "trace"):
+            paths = self.paths(table["file"], f"{where} file") if table.keys() == {"file"} else []
+            if all(self.checked(f"{where} file", classify, path)[0] for path in paths):
+                traces.append(self.trace(table, where))
+            else:
+                position = position if manifests else len(traces)
+                manifests += paths
+        where = "[cluster] and [[trace]] files" if manifests else "[cluster] file"
+        cluster, pods = self.checked(where, read_pending, nodes, manifests, self.schedulers)
+        if pods is not None:
+            traces.insert(position, pods)
+        return cluster, traces
+
+    def cluster(self, settings: Table) -> Cluster | list[Path]:
         """[cluster] nodes = 100, zones = 3, or file = "nodes.csv" (or kubectl's output), or groups = [{...}].
 
         Without it the cluster is what the groups of an autoscaler start with.
@@ -141,8 +165,7 @@ class _Reader:
         table = self.table(settings["cluster"], "[cluster]")
         if "file" in table:
             self.known_keys(table, ("file",), "[cluster]")
-            read: Cluster = self.loaded(Cluster, table["file"], "[cluster] file")
-            return read
+            return self.paths(table["file"], "[cluster] file")
         if "groups" in table:
             self.known_keys(table, ("groups", "catalogue"), "[cluster]")
             return self.group_cluster(table)
@@ -192,10 +215,8 @@ class _Reader:
         return made
 
     def parts(self, settings: Table, cluster: Cluster) -> list[Any]:
-        """All that runs, in the order of the kinds here."""
+        """Return the streams and workloads, in that order."""
         found: list[Any] = []
-        for table, where in self.tables(settings, "trace"):
-            found.append(self.trace(table, where))
         for table, where in self.tables(settings, "stream"):
             found.append(self.stream(table, where, cluster))
         for key, kind in WORKLOADS.items():
@@ -210,8 +231,7 @@ class _Reader:
             raise InputError(f"{self.source}, {where}: wanted one of file and swf")
         if "file" in table:
             self.known_keys(table, ("file",), where)
-            read: Workload = self.loaded(Workload, table["file"], f"{where} file")
-            return read
+            return self.workload_file(table["file"], f"{where} file")
         from k8slab.datasets.swf import swf
 
         options = {key: value for key, value in table.items() if key != "swf"}
@@ -262,8 +282,7 @@ class _Reader:
         table = self.table(value, where)
         if "file" in table:
             self.known_keys(table, ("file",), where)
-            read: Workload = self.loaded(Workload, table["file"], f"{where} file")
-            return read
+            return self.workload_file(table["file"], f"{where} file")
         if "requests" in table:
             self.known_keys(table, ("requests", "priority", "tolerations", "namespace", "labels", "spec"), where)
             # Checked as a workload's are, by one that is made for nothing else.
@@ -314,7 +333,7 @@ class _Reader:
     def each(self, kind: type, value: Any, where: str) -> list[Any]:
         """One object for each table of a list."""
         if not isinstance(value, list):
-            raise InputError(f"{self.source}, {where}: {value!r} is no list of tables; wanted [{{ ... }}]")
+            raise InputError(f"{self.source}, {where}: {describe(value)} is no list of tables; wanted [{{ ... }}]")
         return [self.build(kind, one, f"{where} {number}") for number, one in enumerate(value, start=1)]
 
     # -- one value -----------------------------------------------------------------------
@@ -350,17 +369,21 @@ class _Reader:
         }
         return self.checked(where, kind, **arguments)
 
-    def loaded(self, kind: Any, name: Any, where: str) -> Any:
-        """A Cluster or Workload of a file."""
-        if not isinstance(name, str):
-            raise InputError(f"{self.source}, {where}: {name!r} is no file name")
-        path = self.folder / name
-        dump = {".json", ".yaml", ".yml"} & {suffix.lower() for suffix in path.suffixes}
-        return self.checked(where, kind.from_kubernetes if dump else kind.load, path)
+    def paths(self, names: Any, where: str) -> list[Path]:
+        """Return the paths of a `file` key, which holds one name or a list of names."""
+        listed = names if isinstance(names, list) and names else [names]
+        if not all(isinstance(name, str) for name in listed):
+            raise InputError(f"{self.source}, {where}: {describe(names)} is no file name")
+        return [self.folder / name for name in listed]
+
+    def workload_file(self, names: Any, where: str) -> Workload:
+        """Read pods from files, independently of the cluster."""
+        read: Workload = self.checked(where, read_workload, self.paths(names, where), self.schedulers)
+        return read
 
     def table(self, value: Any, where: str) -> Table:
         if not isinstance(value, dict):
-            raise InputError(f"{self.source}, {where}: {value!r} is no table; wanted keys and values in {{ }}")
+            raise InputError(f"{self.source}, {where}: {describe(value)} is no table; wanted keys and values in {{ }}")
         return value
 
     def tables(self, settings: Table, key: str) -> list[tuple[Table, str]]:

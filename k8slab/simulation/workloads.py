@@ -10,6 +10,7 @@ from typing import Any, Final
 from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
+from k8slab.domain.api_parsing import describe, describe_type
 from k8slab.domain.moving import SCHEDULER_NAME
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, UnknownName
@@ -78,16 +79,16 @@ class _Template:
     def __post_init__(self) -> None:
         for key in ("name", "namespace"):
             if not isinstance(getattr(self, key), str) or not getattr(self, key):
-                raise InputError(f"{self}: {key}={getattr(self, key)!r}; wanted a text")
+                raise InputError(f"{self}: {key}={describe(getattr(self, key))}; wanted a text")
         for key in ("requests", "labels", "spec"):
             if not isinstance(getattr(self, key), Mapping):
-                raise InputError(f"{self}: {key}={getattr(self, key)!r}; wanted keys and values")
+                raise InputError(f"{self}: {key} is {describe_type(getattr(self, key))}; wanted keys and values")
         for name, quantity in self.requests.items():
             if amount(name, quantity, f"{self}: requests, {name}") < 0:
                 raise InputError(f"{self}: requests, {name}={quantity!r} is negative")
         for name, value in self.labels.items():
             if not isinstance(value, str):
-                raise InputError(f"{self}: label {name}={value!r}; wanted a text")
+                raise InputError(f"{self}: label {name}={describe(value)}; wanted a text")
         self._check_tolerations()
         self._whole("priority", self.priority, -(2**31))
         duration_ns(self.startup, f"{self}: startup")
@@ -211,7 +212,7 @@ class DaemonSet(_Template):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.spec:
-            raise InputError(f"{self}: spec={self.spec!r}; a daemon set has a pod on every node here, wanted none")
+            raise InputError(f"{self}: spec is given; a daemon set has a pod on every node here, wanted none")
 
 
 Part = Workload | PodStream | Deployment | StatefulSet | Job | DaemonSet

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from k8slab.datasets.kubernetes.dump import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.requests import Amounts
 from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, SPEC_LABEL, WHOLE
 from k8slab.domain.resources import GPU
@@ -72,12 +72,12 @@ def gpu_labels(pod: ApiObject) -> dict[str, str]:
     return found
 
 
-def check_gpu_index(pod: ApiObject, node: ApiObject, devices: int) -> None:
+def check_gpu_index(pod: ApiObject, node: str, devices: int) -> None:
     """Raises InputError for a pod whose GPUs its node hasn't."""
     index = gpu_labels(pod).get(INDEX_LABEL)
     if index is not None and max(map(int, index.split("-"))) >= devices:
         has = f"has {devices}, from 0 to {devices - 1}" if devices else "has none"
-        raise InputError(f"{pod}: its annotations say it has GPU {index}, but {node} {has}")
+        raise InputError(f"{pod}: its annotations say it has GPU {index}, but Node {node} {has}")
 
 
 def _annotations(pod: ApiObject) -> Fields | None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from k8slab.datasets.kubernetes.dump import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, scheduler_of
 from k8slab.domain.moving import (
     DELETION_COST,
     DO_NOT_DISRUPT,
@@ -13,6 +14,7 @@ from k8slab.domain.moving import (
     QOS,
     SAFE_TO_EVICT,
     SCALE_DOWN_DISABLED,
+    SCHEDULER_NAME,
 )
 
 _ANNOTATIONS: Final = {
@@ -36,6 +38,8 @@ def moving_labels(one: ApiObject) -> dict[str, str]:
             found[LOCAL_STORAGE] = "true"
     if one.kind == "Pod" and one.status.get("qosClass") == GUARANTEED:
         found[QOS] = GUARANTEED
+    if one.kind == "Pod" and scheduler_of(one) != DEFAULT_SCHEDULER:
+        found[SCHEDULER_NAME] = scheduler_of(one)
     return found
 
 

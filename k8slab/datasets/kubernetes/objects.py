@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from k8slab.datasets.kubernetes.dump import API_VERSIONS, ApiObject, Dump
+from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
-from k8slab.domain.api_parsing import equality_of, selector_of
+from k8slab.domain.api_parsing import describe, equality_of, selector_of
 from k8slab.domain.disruption import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 from k8slab.errors import InputError
@@ -47,9 +48,12 @@ def _budget(one: ApiObject) -> DisruptionBudget:
 
 
 def _budget_spec(one: ApiObject) -> BudgetSpec:
-    asked = [one.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")]
+    asked = {key: one.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
+    for key, value in asked.items():
+        if describe(value) != repr(value):
+            one.spec.fail(key, value, "a number, a percentage or a policy name")
     try:
-        return BudgetSpec(*asked)
+        return BudgetSpec(*asked.values())
     except InputError as error:
         raise InputError(f"{one}: {error}") from None
 

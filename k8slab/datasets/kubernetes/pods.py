@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
 from k8slab.datasets.kubernetes.devices import pod_gpus
-from k8slab.datasets.kubernetes.dump import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
     assumed,
@@ -126,9 +126,9 @@ class PodReader:
         containers = pod.spec.items("containers"), pod.spec.items("initContainers")
         request, adjustments = _once(self._requests, _asked(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
-        spec = _once(
-            self._specs, repr((_worded(pod, *containers), adjustments, node)), lambda: _spec(pod, adjustments, node)
-        )
+        is_new = not pod.is_live
+        key = repr((_worded(pod, is_new, *containers), adjustments, node))
+        spec = _once(self._specs, key, lambda: _spec(pod, adjustments, node, is_new=is_new))
         tolerated = repr(pod.spec.get("tolerations"))
         tolerations = _once(self._tolerations, tolerated, lambda: _tolerations(pod))
         gpus = pod_gpus(pod)
@@ -169,12 +169,12 @@ def _asked(pod: ApiObject, *containers: list[Fields]) -> str:
     parts = (
         [[(c.get("name"), c.get("restartPolicy"), c.get("resources")) for c in some] for some in containers],
         [[(s.get("name"), s.get("resources"), s.get("allocatedResources")) for s in some] for some in statuses],
-        (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod)),
+        (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod), pod.has_uid),
     )
     return repr(parts)
 
 
-def _worded(pod: ApiObject, *containers: list[Fields]) -> tuple[Any, ...]:
+def _worded(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:
     """All that the rest of a pod's spec depends on."""
     fields = ("nodeSelector", "affinity", "topologySpreadConstraints", "schedulingGates", "preemptionPolicy")
     return (
@@ -184,6 +184,8 @@ def _worded(pod: ApiObject, *containers: list[Fields]) -> tuple[Any, ...]:
         nominated_node(pod),
         pod.namespace if pod.spec.get("affinity") else None,
         pod.metadata.get("labels") if pod.spec.get("topologySpreadConstraints") else None,
+        pod.metadata.get("labels") if is_new and "LabelKeys" in repr(pod.spec.get("affinity")) else None,
+        _defaults_host_ports(pod),
     )
 
 
@@ -205,7 +207,7 @@ def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *
         images=_images(pod),
         gates=tuple(gate.named("name") for gate in pod.spec.items("schedulingGates")),
         may_preempt=pod.spec.choice("preemptionPolicy", ("PreemptLowerPriority", "Never"), "") != "Never",
-        owner=_owner(pod),
+        owner=owner_of(pod),
         nominated_to=nominated_node(pod),
         adjustments=adjustments,
     )
@@ -258,11 +260,18 @@ def _folded(fields: Fields, key: str, operator: str) -> Selector:
     return tuple(Requirement(name, operator, (labels[name],)) for name in fields.texts(key) if name in labels)
 
 
+def _defaults_host_ports(pod: ApiObject) -> bool:
+    """Return whether the API server has yet to copy each containerPort to hostPort."""
+    return pod.spec.flag("hostNetwork") and not pod.has_uid
+
+
 def _host_ports(pod: ApiObject) -> Iterator[HostPort]:
     sidecars = [container for container in pod.spec.items("initContainers") if is_sidecar(container)]
     for container in (*pod.spec.items("containers"), *sidecars):
         for port in container.items("ports"):
             number = port.whole("hostPort", 0, 65535, 0)
+            if not number and _defaults_host_ports(pod):
+                number = port.whole("containerPort", 0, 65535, 0)
             protocol = port.choice("protocol", ("TCP", "UDP", "SCTP"), "TCP")
             if number:
                 yield HostPort(number, protocol, port.text("hostIP") or "0.0.0.0")
@@ -274,7 +283,8 @@ def _images(pod: ApiObject) -> tuple[str, ...]:
     return images if any(images) else ()  # without any image none is anywhere: nothing is said
 
 
-def _owner(pod: ApiObject) -> Owner | None:
+def owner_of(pod: ApiObject) -> Owner | None:
+    """Return the controller that owns a pod or another object."""
     for owner in pod.metadata.items("ownerReferences"):
         if owner.flag("controller"):
             return Owner(owner.named("apiVersion"), owner.named("kind"), owner.named("name"))

@@ -2,15 +2,17 @@
 
 A pod asks the larger of its running containers (sidecars among them) and its init containers'
 peak, pod-level requests come instead, overhead on top; exact sums, rounded up once.
+Before that, the API server rounds each quantity of a new pod up to a thousandth.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Mapping
 from fractions import Fraction
 from typing import Final, TypeAlias
 
-from k8slab.datasets.kubernetes.dump import ApiObject, Exact, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Exact, Fields
 from k8slab.domain.pod_spec import Adjustment
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
@@ -87,7 +89,7 @@ def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None =
     _raise_to(total, peak)
     if pod_level:
         total |= _pod_level(pod, total)
-    _add(total, pod.spec.quantities("overhead"))
+    _add(total, as_stored(pod, pod.spec.quantities("overhead")))
     return total
 
 
@@ -123,7 +125,7 @@ def resize_is_infeasible(pod: ApiObject) -> bool:
 def _container_request(
     container: Fields, statuses: Mapping[str, Fields], infeasible: bool, assumed: Exact | None
 ) -> Exact:
-    asked = _requests(container.inside("resources"))
+    asked = effective_requests(container.inside("resources"))
     status = statuses.get(container.text("name"))
     if status is not None:
         if infeasible:
@@ -140,18 +142,26 @@ def _reported(pod: ApiObject) -> dict[str, Fields]:
     return {name: status for name, status in by_name.items() if status.get("resources") is not None}
 
 
-def _requests(resources: Fields, named: Container[str] = ()) -> Exact:
+def effective_requests(resources: Fields, named: Container[str] = ()) -> Exact:
     """The requests, and the limits of what has none: the API server fills them in so, a manifest leaves them out.
 
     named : resources whose limits don't count
     """
     asked, limits = resources.quantities("requests"), resources.inside("limits")
-    return asked | {r: limits.quantity(r) for r in limits.content if r not in asked and r not in named}
+    asked |= {r: limits.quantity(r) for r in limits.content if r not in asked and r not in named}
+    return as_stored(resources.whose, asked)
+
+
+def as_stored(pod: ApiObject, amounts: Exact) -> Exact:
+    """Round each quantity up to a thousandth, unless an API server has already stored the pod."""
+    if pod.has_uid:
+        return amounts
+    return {r: Fraction(math.ceil(v * 1000), 1000) if 1000 % v.denominator else v for r, v in amounts.items()}
 
 
 def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> Exact:
     """containers : the resources that they ask, by which a missing request goes, not by the pod's limit"""
-    asked = _requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
+    asked = effective_requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
     return {r: value for r, value in asked.items() if r in (CPU, MEMORY) or r.startswith("hugepages-")}
 
 

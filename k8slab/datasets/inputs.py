@@ -1,0 +1,234 @@
+"""Read a cluster and a workload from any mix of tables, manifests and dumps."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.joining import join_assigned, join_clusters, join_objects, join_workloads
+from k8slab.datasets.kubernetes import pipeline, selection
+from k8slab.datasets.kubernetes.columns import node_table, pod_columns
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
+from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, node_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.sources import Source, has_manifest_suffix, name_of, split_sources
+from k8slab.datasets.workload import Workload
+from k8slab.domain.columns import Codes
+from k8slab.domain.notices import emit_warnings
+from k8slab.errors import InputError
+from k8slab.files.text import STDIN, decode, read_bytes
+from k8slab.units import counted
+
+_TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".pq", ".xlsx", ".xls", ".ods")
+_MANIFEST_TEXT: Final = re.compile(r"""\A\s*+[{\[]|^[ \t{-]*+["']?(?:kind|apiVersion)["']?:\s""", re.MULTILINE)
+
+
+def read_inputs(
+    cluster: Source | Cluster,
+    workload: Source | None = None,
+    *,
+    schedulers: Collection[str] = (DEFAULT_SCHEDULER,),
+) -> tuple[Cluster, Workload]:
+    """Read a cluster and the pods to place on it, as the command line does.
+
+    The Kubernetes objects of all inputs form one set. Controllers are expanded into pods, new pods
+    get the API server's defaults, and running pods occupy their nodes whichever input lists them.
+    If no pod is pending, the movable running pods become the workload, and `Workload.current_nodes`
+    holds their current placement.
+
+    Parameters
+    ----------
+    cluster : path, open file, parsed objects, a list of these, or Cluster
+        The nodes, with any other objects. A path names a table, a JSON or YAML file, or a folder
+        of JSON and YAML files; "-" is standard input.
+    workload : path, open file, parsed objects, or a list of these, optional
+        The pods and controllers to place. By default, those in `cluster`.
+    schedulers : collection of str, default ("default-scheduler",)
+        Pods with another `schedulerName` are not placed.
+
+    Returns
+    -------
+    cluster : Cluster
+        The nodes and the pods that stay on them.
+    workload : Workload
+        The pods to place: those of Kubernetes objects, then those of tables.
+
+    Raises
+    ------
+    InputError
+        If an input is invalid, or there are no nodes or no pods to place.
+
+    Warns
+    -----
+    InputWarning
+        For each kind of input that is skipped or not modeled. The `notices` attributes of the
+        results hold the same messages.
+
+    Examples
+    --------
+    >>> template = {"spec": {"containers": [{"resources": {"requests": {"cpu": "500m"}}}]}}
+    >>> web = {"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": template}}
+    >>> cluster, workload = read_inputs(Cluster.synthetic(3), web)
+    >>> list(workload.names)
+    ['default/web-0', 'default/web-1']
+    """
+    with pipeline.gc_paused():
+        inputs = _Inputs(cluster, workload)
+        nodes, pods = inputs.resolve((schedulers,) if isinstance(schedulers, str) else schedulers, place_again=True)
+    if pods is None:
+        pipeline.refuse_without_pods(inputs.dump, "pods to place", "Give pods or controllers as the workload.")
+    emit_warnings(inputs.dump.report.notices())
+    return nodes, pods
+
+
+@pipeline.gc_paused()
+def read_pending(
+    cluster: Source | Cluster, workload: Source, schedulers: Collection[str]
+) -> tuple[Cluster, Workload | None]:
+    """Like `read_inputs`, but running pods stay in place. The workload is None if there are only running pods."""
+    inputs = _Inputs(cluster, workload)
+    nodes, pods = inputs.resolve(schedulers, place_again=False)
+    if workload and pods is None and not nodes.bound:
+        pipeline.refuse_without_pods(inputs.dump, "pending pods")
+    emit_warnings(inputs.dump.report.notices())
+    return nodes, pods
+
+
+def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
+    """Read the pending pods of tables and manifests, without a cluster."""
+    sources = list(map(classify, split_sources(source)))
+    manifests = [one for is_table, one in sources if not is_table]
+    parts = [Workload.from_kubernetes(manifests, scheduler=schedulers)] if manifests else []
+    return join_workloads(parts + [Workload.load(one) for is_table, one in sources if is_table])
+
+
+def classify(source: Any) -> tuple[bool, Any]:
+    """Return whether an input is a table, and the input to read.
+
+    The file name decides if it can. Otherwise the content does, and a stream is replaced by a copy in memory.
+    """
+    is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
+    if is_path and (os.path.isdir(source) or has_manifest_suffix(source)):
+        return False, source
+    if is_path and str(source).lower().removesuffix(".gz").endswith(_TABLE_SUFFIXES):
+        return True, source
+    if not isinstance(source, str | os.PathLike) and not hasattr(source, "read"):
+        return False, source
+    content, name = read_bytes(source, "input"), name_of(source)
+    if not content.strip():
+        raise InputError(f"{name} is empty. Check the command that wrote it.")
+    is_table = content.startswith((b"PAR1", b"PK\x03\x04")) or not _MANIFEST_TEXT.search(decode(content, name))
+    copy = io.BytesIO(content)
+    copy.name = name
+    return is_table, source if is_path and os.path.isfile(source) else copy
+
+
+class _Inputs:
+    """The tables and Kubernetes objects of a cluster and a workload. An input named twice is read once."""
+
+    def __init__(self, cluster: Source | Cluster, workload: Source | None) -> None:
+        self.dump = Dump()
+        self._pod_tables: list[Workload] = []
+        node_tables = [cluster] if isinstance(cluster, Cluster) else []
+        cluster_sources = {} if isinstance(cluster, Cluster) else _distinct(cluster)
+        workload_sources = {} if workload is None else _distinct(workload)
+        for key, given in cluster_sources.items():
+            is_table, source = classify(given)
+            if is_table:
+                node_tables.append(Cluster.load(source))
+            else:
+                self.dump.add_source(source, in_workload=workload is None or key in workload_sources)
+                workload_sources.pop(key, None)
+        if nodes := self.dump.of("Node"):
+            node_tables.insert(0, Cluster.of(**vars(node_table(nodes)), source=self.dump.origin))
+        if not node_tables:
+            pipeline.refuse_without_nodes(self.dump)
+        self._nodes = join_clusters(node_tables)
+        if workload is None and not self.dump.origin:
+            raise InputError(f"the cluster ({self._nodes.source}) has no pods in it: give --workload too")
+        for is_table, source in map(classify, workload_sources.values()):
+            if is_table:
+                self._pod_tables.append(Workload.load(source))
+            else:
+                self.dump.add_source(source, in_cluster=False)
+
+    def resolve(self, schedulers: Collection[str], *, place_again: bool) -> tuple[Cluster, Workload | None]:
+        """Build the cluster and the workload, which is None if it has no pods. Call this once.
+
+        With `place_again`, movable running pods are the workload if no pod is pending.
+        """
+        dump, parts = self.dump, list(self._pod_tables)
+        if not dump.origin:
+            return self._nodes, join_workloads(parts) if parts else None
+        nodes = self._nodes.with_host_names()
+        pods = pipeline.resolve_pods(dump, nodes)
+        listed = {pod.full_name for pod in pods if not pod.controller} if nodes.bound or nodes.nominated else set()
+        if chosen := selection.pending_pods(pods, schedulers, dump.report):
+            source = f"{dump.origin}: {counted(pipeline.count_pods(chosen), 'pending pod')}"
+            parts.insert(0, Workload.of(**pod_columns(chosen, PodReader(), source)))
+        elif place_again and not parts and self._workload_has_pods():
+            chosen = selection.movable_pods(pods, nodes, schedulers, dump.report)
+            parts = [self._running_workload(chosen)] if chosen else []
+            moved = set(chosen)
+            pods = [pod for pod in pods if pod not in moved]
+        selection.report_unmodeled(chosen, nodes, dump.report)
+        cluster = self._cluster_with(pods, listed)
+        if not parts:
+            return replace(cluster, notices=cluster.notices + dump.report.notices()), None
+        workload = join_workloads(parts)
+        _report_gpu_names(cluster, workload, dump.report)
+        return cluster, replace(workload, notices=dump.report.notices() + workload.notices)
+
+    def _workload_has_pods(self) -> bool:
+        """Return whether the workload input describes pods at all. If not, it is probably the wrong file."""
+        return any(one.in_workload for kind in ("Pod", *CONTROLLER_KINDS) for one in self.dump.of(kind))
+
+    def _running_workload(self, pods: list[ApiObject]) -> Workload:
+        source = f"{self.dump.origin}: {counted(len(pods), 'running pod')}, placed again"
+        current = Codes.of(node if self._nodes.names.row(node) >= 0 else None for node in map(node_of, pods))
+        columns = pod_columns(pods, PodReader(bound=True), source)
+        return Workload.of(**columns, current_nodes=current if current.values else None)
+
+    def _cluster_with(self, pods: list[ApiObject], listed: set[str]) -> Cluster:
+        """Add pods and other objects to the nodes. Pod objects named in `listed` replace a saved cluster's pods."""
+        columns = pipeline.assign_pods(self.dump, self._nodes, pods)
+        # A table's resources keep their order, which is part of its content hash.
+        schema = columns["schema"] if self.dump.of("Node") else self._nodes.schema.union(columns["schema"])
+        cluster = self._nodes.with_schema(schema)
+        changes: dict[str, Any] = {"objects": join_objects(cluster.objects, columns["objects"])}
+        for key in ("bound", "nominated"):
+            saved, rows = getattr(cluster, key), getattr(cluster, f"{key}_node")
+            if saved:
+                kept = np.array([name not in listed for name in saved.names])
+                saved, rows = saved.take(kept), rows[kept]
+            added = columns[key] and Workload.of(**columns[key]).with_schema(schema)
+            changes[key], changes[f"{key}_node"] = join_assigned([(saved, rows), (added, columns[f"{key}_node"])])
+        if len(self.dump.of("Node")) == len(cluster):
+            changes["source"] = columns["source"]
+        return replace(cluster, **changes)
+
+
+def _distinct(source: Source) -> dict[object, Source]:
+    """Return the inputs of an argument by identity."""
+    if isinstance(source, list | tuple) and not source:
+        return {}
+    parts = split_sources(source)
+    return {os.path.realpath(one) if isinstance(one, str | os.PathLike) else id(one): one for one in parts}
+
+
+def _report_gpu_names(cluster: Cluster, workload: Workload, report: Report) -> None:
+    """Report pods that request nvidia.com/gpu from a table's `gpu` column, or the reverse."""
+    offered = {name for name, total in zip(cluster.schema.names, cluster.totals(), strict=True) if total}
+    for wanted, other in (("nvidia.com/gpu", "gpu"), ("gpu", "nvidia.com/gpu")):
+        if wanted in workload.schema.names and wanted not in offered and other in offered:
+            pods = int(np.count_nonzero(workload.requests[:, workload.schema.index(wanted)]))
+            report.add("gpu-name", f"nodes have {other}, pods request {wanted}", pods)

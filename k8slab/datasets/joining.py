@@ -1,0 +1,113 @@
+"""Join the clusters or workloads of several inputs."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from functools import reduce
+from itertools import chain
+from typing import TypeVar
+
+import numpy as np
+
+from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.workload import Workload
+from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.columns import NEVER, Codes, Ints, Names
+from k8slab.domain.resources import ResourceSchema
+from k8slab.errors import InputError
+
+V = TypeVar("V", bound=Hashable)
+
+
+def join_workloads(parts: Sequence[Workload]) -> Workload:
+    """Concatenate workloads. Raises InputError if two have a pod of the same name."""
+    if len(parts) == 1:
+        return parts[0]
+    schema = reduce(ResourceSchema.union, (part.schema for part in parts))
+    return Workload.of(
+        _join_names(parts, "pod"),
+        np.concatenate([part.with_schema(schema).requests for part in parts]),
+        schema,
+        namespaces=_join_codes(part.namespaces for part in parts),
+        tolerations=_join_codes(part.tolerations for part in parts),
+        priority=np.concatenate([part.priority for part in parts]),
+        labels=_join_labels(parts),
+        specs=_join_codes(part.specs for part in parts),
+        leaving=np.concatenate([part.leaving for part in parts]),
+        started_ns=np.concatenate([part.started_ns for part in parts]),
+        source="; ".join(part.source for part in parts),
+        arrival_ns=_join_times([(part.arrival_ns, len(part)) for part in parts], 0),
+        duration_ns=_join_times([(part.duration_ns, len(part)) for part in parts], NEVER),
+        notices=chain.from_iterable(part.notices for part in parts),
+    )
+
+
+def join_clusters(parts: Sequence[Cluster]) -> Cluster:
+    """Concatenate clusters. Raises InputError if two have a node of the same name, or different arrays."""
+    if len(parts) == 1:
+        return parts[0]
+    for part in parts:
+        for name in sorted(part.arrays.keys() ^ parts[0].arrays.keys()):
+            raise InputError(f"the column array:{name} is missing from some cluster inputs. Give it for all nodes.")
+    schema = reduce(ResourceSchema.union, (part.schema for part in parts))
+    parts = [part.with_schema(schema).with_host_names() for part in parts]
+    starts = list(zip(parts, np.cumsum([0, *map(len, parts[:-1])]), strict=True))
+    bound, bound_node = join_assigned((part.bound, part.bound_node + start) for part, start in starts)
+    nominated, nominated_node = join_assigned((part.nominated, part.nominated_node + start) for part, start in starts)
+    return Cluster.of(
+        _join_names(parts, "node"),
+        np.hstack([part.allocatable for part in parts]),
+        schema,
+        states=np.concatenate([part.states for part in parts]),
+        taints=_join_codes(part.taints for part in parts),
+        labels=_join_labels(parts),
+        foreign=np.hstack([part.foreign for part in parts]),
+        bound=bound,
+        bound_node=bound_node,
+        images=_join_codes(part.images for part in parts),
+        nominated=nominated,
+        nominated_node=nominated_node,
+        objects=reduce(join_objects, (part.objects for part in parts)),
+        source="; ".join(part.source for part in parts),
+        notices=chain.from_iterable(part.notices for part in parts),
+    ).with_arrays(**{name: np.concatenate([part.arrays[name] for part in parts]) for name in parts[0].arrays})
+
+
+def join_assigned(parts: Iterable[tuple[Workload | None, Ints]]) -> tuple[Workload | None, Ints]:
+    """Concatenate bound or nominated pods, and their node rows."""
+    pods, rows = zip(*parts, strict=True)
+    present = [part for part in pods if part]
+    return join_workloads(present) if present else None, np.concatenate(rows)
+
+
+def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
+    """Unite two sets of objects. For equal names, the second wins."""
+    return ApiObjects(
+        {**first.namespaces, **second.namespaces},
+        tuple({(one.namespace, one.name): one for one in first.services + second.services}.values()),
+        tuple({(one.namespace, one.owner): one for one in first.controllers + second.controllers}.values()),
+        tuple({(one.namespace, one.name): one for one in first.budgets + second.budgets}.values()),
+    )
+
+
+def _join_names(parts: Sequence[Cluster | Workload], what: str) -> Names:
+    names = Names(chain.from_iterable(part.names for part in parts))
+    if (name := names.repeated()) is not None:
+        sources = " and ".join(part.source for part in parts if part.names.row(name) >= 0)
+        raise InputError(f"{what} {name!r} is in more than one input: {sources}. Give each {what} its own name.")
+    return names
+
+
+def _join_codes(columns: Iterable[Codes[V]]) -> Codes[V]:
+    return reduce(Codes.joined, columns)
+
+
+def _join_labels(parts: Sequence[Cluster | Workload]) -> dict[str, Codes[str]]:
+    keys = {key for part in parts for key in part.labels}
+    return {key: _join_codes(part.labels.get(key) or Codes.none(len(part)) for part in parts) for key in keys}
+
+
+def _join_times(columns: list[tuple[Ints | None, int]], default: int) -> Ints | None:
+    if all(times is None for times, _ in columns):
+        return None
+    return np.concatenate([np.full(count, default) if times is None else times for times, count in columns])

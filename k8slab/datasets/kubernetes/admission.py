@@ -1,0 +1,142 @@
+"""Apply the Priority, RuntimeClass and LimitRanger admission plugins to pods.
+
+The defaults that need no other object (requests from limits, rounding, hostNetwork ports) are
+applied where the field is read, in `requests` and `pods`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.requests import as_stored, effective_requests, is_sidecar
+from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, admit_pod
+from k8slab.domain.admission.pods import AdmittedPod, ContainerResources
+from k8slab.domain.admission.resource_lists import exceeded
+from k8slab.domain.admission.scopes import SYSTEM_CLASSES
+
+
+class _Rejected(Exception):
+    """The API server would not create the pod. The message is the reason."""
+
+
+class Admission:
+    """The admission rules that a set of objects defines."""
+
+    def __init__(self, dump: Dump) -> None:
+        self._dump = dump
+        self._priorities = _priority_classes(dump)
+        self._quota_namespaces = {quota.namespace for quota in dump.of("ResourceQuota")}
+        self._limits: dict[str, list[LimitRangeItem]] = {}
+        for one in dump.of("LimitRange"):
+            self._limits.setdefault(one.namespace, []).extend(map(_limit_item, one.spec.items("limits")))
+
+    def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
+        """Yield the pods with their defaults. Rejected pods are reported and left out."""
+        for pod in pods:
+            changes = self._priority(pod)
+            try:
+                if not pod.has_uid:
+                    changes = changes | self._runtime_class(pod)
+                # A LimitRange does not affect pods that already exist.
+                if not pod.is_live:
+                    changes = changes | self._limit_ranges(pod)
+                    if pod.namespace in self._quota_namespaces:
+                        self._dump.report.add("quota", pod.namespace, pod.count)
+            except _Rejected as reason:
+                self._dump.report.add("rejected", f"{pod.title} ({reason})", pod.count)
+                continue
+            yield replace(pod, content={**pod.content, "spec": {**pod.spec.content, **changes}}) if changes else pod
+
+    def _priority(self, pod: ApiObject) -> dict[str, Any]:
+        if pod.spec.get("priority") is not None:
+            return {}
+        name = pod.spec.text("priorityClassName")
+        if name and name not in self._priorities:
+            self._dump.report.add("missing-class", f"PriorityClass {name}", pod.count)
+        return self._priorities.get(name, {})
+
+    def _runtime_class(self, pod: ApiObject) -> dict[str, Any]:
+        name = pod.spec.text("runtimeClassName")
+        if not name:
+            return {}
+        runtime = self._dump.get("RuntimeClass", name)
+        if runtime is None:
+            self._dump.report.add("missing-class", f"RuntimeClass {name}", pod.count)
+            return {}
+        scheduling = runtime.root.inside("scheduling")
+        own, added = pod.spec.pairs("nodeSelector") or {}, scheduling.pairs("nodeSelector") or {}
+        if own | added != added | own and not pod.is_live:
+            raise _Rejected(f"its nodeSelector conflicts with RuntimeClass {name}")
+        tolerations = [one.content for one in pod.spec.items("tolerations")]
+        tolerations += [one.content for one in scheduling.items("tolerations") if one.content not in tolerations]
+        overhead = pod.spec.get("overhead") or runtime.root.inside("overhead").quantities("podFixed")
+        return {"nodeSelector": added | own, "tolerations": tolerations, "overhead": overhead}
+
+    def _limit_ranges(self, pod: ApiObject) -> dict[str, Any]:
+        items = self._limits.get(pod.namespace)
+        if not items:
+            return {}
+        main, init, whole = pod.spec.items("containers"), pod.spec.items("initContainers"), pod.spec.inside("resources")
+        written = AdmittedPod(
+            containers=tuple(map(_resources, main)),
+            init_containers=tuple(map(_resources, init)),
+            requests=whole.quantities("requests"),
+            limits=whole.quantities("limits"),
+        )
+        admitted, problems = admit_pod(written, items, "Create")
+        for one in (*admitted.containers, *admitted.init_containers):
+            problems += [f"the {name} request exceeds its limit" for name in exceeded(one.requests, one.limits)]
+        if problems:
+            raise _Rejected(f"LimitRange: {problems[0]}")
+        return {
+            "containers": list(map(_with_resources, main, admitted.containers)),
+            "initContainers": list(map(_with_resources, init, admitted.init_containers)),
+        }
+
+
+def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
+    """Return the pod fields that each class sets. The name "" is the global default."""
+    classes: dict[str, dict[str, Any]] = {name: {"priority": value} for name, value in SYSTEM_CLASSES.items()}
+    defaults = []
+    for one in dump.of("PriorityClass"):
+        value, policy = one.root.whole("value", -(2**31), 2**31 - 1, 0), one.root.text("preemptionPolicy")
+        classes[one.name] = {"priority": value, **({"preemptionPolicy": policy} if policy else {})}
+        if one.root.get("globalDefault"):
+            defaults.append(classes[one.name])
+    if defaults:
+        classes[""] = min(defaults, key=lambda fields: fields["priority"])
+    return classes
+
+
+def _limit_item(item: Fields) -> LimitRangeItem:
+    """Read one LimitRange entry. `default` falls back to `max`, and `defaultRequest` to `default`, then `min`."""
+    minimum, maximum = item.quantities("min"), item.quantities("max")
+    default = maximum | item.quantities("default")
+    # A qualified type, such as openshift.io/Image, is valid but does not concern pods.
+    if "/" in item.text("type"):
+        return LimitRangeItem("Container")
+    return LimitRangeItem(
+        type=item.choice("type", LIMIT_TYPES),
+        min=minimum,
+        max=maximum,
+        max_limit_request_ratio=item.quantities("maxLimitRequestRatio"),
+        default=default,
+        default_request=minimum | default | item.quantities("defaultRequest"),
+    )
+
+
+def _resources(container: Fields) -> ContainerResources:
+    resources = container.inside("resources")
+    return ContainerResources(
+        requests=effective_requests(resources),
+        limits=as_stored(container.whose, resources.quantities("limits")),
+        restart_always=is_sidecar(container),
+    )
+
+
+def _with_resources(container: Fields, admitted: ContainerResources) -> dict[str, Any]:
+    return {**container.content, "resources": {"requests": admitted.requests, "limits": admitted.limits}}

@@ -1,0 +1,187 @@
+"""Build the columns of clusters and workloads from Node and Pod objects."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Protocol, TypeAlias
+
+import numpy as np
+
+from k8slab.datasets.kubernetes.devices import check_gpu_index, gpu_labels, node_gpus
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.moving import moving_labels
+from k8slab.datasets.kubernetes.pods import PodReader, Said, leaving, node_of, nominated_node, priority, started_ns
+from k8slab.datasets.kubernetes.requests import Amounts, counts, whole_amount
+from k8slab.domain.columns import Codes, Ints, Names, Taint, Taints
+from k8slab.domain.devices import device_capacity
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.pod_spec import HOSTNAME, PLAIN, Image, Images
+from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.taints import EFFECTS
+
+# The keyword arguments of Cluster.of or Workload.of.
+Columns: TypeAlias = dict[str, Any]
+
+_STATE: Final = {state: code for code, state in enumerate(NODE_STATES)}
+# What the Ready condition says that isn't "True", and the taint by which kube-scheduler knows.
+_UNREADY: Final = {
+    ("False", "node.kubernetes.io/not-ready"): NodeState.NOT_READY,
+    ("Unknown", "node.kubernetes.io/unreachable"): NodeState.UNKNOWN,
+}
+_LARGEST: Final = 2**63 - 1
+
+
+class Nodes(Protocol):
+    """The node columns that the pipeline reads. A Cluster has them too, so nodes can come from tables."""
+
+    @property
+    def names(self) -> Names: ...
+    @property
+    def schema(self) -> ResourceSchema: ...
+    @property
+    def allocatable(self) -> Ints: ...
+    @property
+    def labels(self) -> Mapping[str, Codes[str]]: ...
+    @property
+    def taints(self) -> Codes[Taints]: ...
+
+
+@dataclass(frozen=True)
+class NodeTable:
+    """The columns of Node objects, named as the arguments of Cluster.of."""
+
+    names: Names
+    schema: ResourceSchema
+    allocatable: Ints
+    labels: Mapping[str, Codes[str]]
+    taints: Codes[Taints]
+    states: list[int]
+    images: Codes[Images]
+
+
+def node_table(nodes: list[ApiObject]) -> NodeTable:
+    """Read Node objects."""
+    allocatable = [_allocatable(node) for node in nodes]
+    schema = _schema(allocatable, [])
+    taints: Codes[Taints] = Codes.of(_taints(node) for node in nodes)
+    return NodeTable(
+        names=Names(node.name for node in nodes),
+        schema=schema,
+        allocatable=_matrix(schema, allocatable).T,
+        # A Node object without the hostname label does not get one by default.
+        labels={HOSTNAME: Codes.none(len(nodes)), **_labels(nodes)},
+        taints=taints,
+        states=[_node_state(node, taints[row] or ()) for row, node in enumerate(nodes)],
+        images=_images(nodes),
+    )
+
+
+def assigned_pod_columns(nodes: Nodes, bound: list[ApiObject], nominated: list[ApiObject], source: str) -> Columns:
+    """Return a cluster's columns for bound and nominated pods, with a schema that covers nodes and pods."""
+    bound_said = list(map(PodReader(bound=True).read, bound))
+    nominated_said = list(map(PodReader().read, nominated))
+    schema = _schema([dict.fromkeys(nodes.schema.names, 1)], [*bound_said, *nominated_said])
+    bound_rows = [nodes.names.row(node_of(pod)) for pod in bound]
+    devices = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
+    for pod, row in zip(bound, bound_rows, strict=True):
+        check_gpu_index(pod, nodes.names[row], devices[row])
+    return {
+        "schema": schema,
+        "bound": _pod_columns(bound, bound_said, schema, source) if bound else None,
+        "bound_node": np.array(bound_rows, dtype=np.int64)[_replica_rows(bound)],
+        "nominated": _pod_columns(nominated, nominated_said, schema, source) if nominated else None,
+        "nominated_node": np.array([nodes.names.row(nominated_node(pod)) for pod in nominated], dtype=np.int64),
+    }
+
+
+def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Columns:
+    """Return a workload's columns."""
+    said = list(map(reader.read, pods))
+    return _pod_columns(pods, said, _schema([], said), source)
+
+
+def _allocatable(node: ApiObject) -> Amounts:
+    # Without it all is allocatable, as the API server fills in.
+    exact = node.status.quantities("capacity" if node.status.get("allocatable") is None else "allocatable")
+    amounts = {resource: whole_amount(node, resource, value) for resource, value in exact.items() if counts(resource)}
+    return node_gpus(node, amounts)
+
+
+def _taints(node: ApiObject) -> Taints:
+    return tuple(
+        Taint(taint.text("key"), taint.text("value"), taint.choice("effect", EFFECTS, EFFECTS[0]))
+        for taint in node.spec.items("taints")
+    )
+
+
+def _node_state(node: ApiObject, taints: Taints) -> int:
+    """What kube-scheduler goes by: cordons and taints. A condition that no taint confirms doesn't count."""
+    if node.spec.flag("unschedulable"):
+        return _STATE[NodeState.CORDONED]
+    ready = [c.text("status") for c in node.status.items("conditions") if c.text("type") == "Ready"][:1]
+    said = {(status, taint.key) for status in ready for taint in taints}
+    return _STATE[next((_UNREADY[pair] for pair in said if pair in _UNREADY), NodeState.READY)]
+
+
+def _images(nodes: list[ApiObject]) -> Codes[Images]:
+    # Nodes list the same images, each in an order of its own: read once.
+    known: dict[str, Image] = {}
+    listed: list[Images | None] = []
+    for node in nodes:
+        images = []
+        for fields in node.status.items("images"):
+            worded = repr(fields.content)
+            if worded not in known:
+                known[worded] = Image(fields.texts("names"), fields.whole("sizeBytes", 0, _LARGEST, 0))
+            images.append(known[worded])
+        listed.append(tuple(images) or None)
+    return Codes.of(listed)
+
+
+def _replica_rows(pods: list[ApiObject]) -> Ints:
+    """Return, for each replica, the index of the object that describes it."""
+    return np.repeat(np.arange(len(pods)), [pod.count for pod in pods])
+
+
+def _pod_columns(pods: list[ApiObject], said: list[Said], schema: ResourceSchema, source: str) -> Columns:
+    rows = _replica_rows(pods)
+    return {
+        "names": Names(f"{pod.namespace}/{name}" for pod in pods for name in pod.replica_names or (pod.name,)),
+        "requests": _matrix(schema, [one.request for one in said])[rows],
+        "schema": schema,
+        "namespaces": Codes.of(pod.namespace for pod in pods).take(rows),
+        "tolerations": Codes.of(one.tolerations for one in said).take(rows),
+        "priority": np.array([priority(pod) for pod in pods])[rows],
+        "labels": {key: column.take(rows) for key, column in _labels(pods).items()},
+        "specs": Codes.of(None if one.spec == PLAIN else one.spec for one in said).take(rows),
+        "leaving": np.array([leaving(pod) for pod in pods])[rows],
+        "started_ns": np.array([started_ns(pod) for pod in pods], dtype=np.int64)[rows],
+        "source": source,
+    }
+
+
+def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
+    codes: dict[str, Ints] = {}
+    values: dict[str, dict[str, int]] = {}
+    for row, one in enumerate(objects):
+        extra = {**(gpu_labels(one) if one.kind == "Pod" else {}), **moving_labels(one)}
+        for key, value in {**one.labels, **extra}.items():
+            if key not in codes:
+                codes[key], values[key] = np.full(len(objects), -1, dtype=np.int64), {}
+            codes[key][row] = values[key].setdefault(value, len(values[key]))
+    return {key: Codes(codes[key].astype(np.int32), tuple(values[key])) for key in sorted(codes)}
+
+
+def _schema(nodes: list[Amounts], pods: list[Said]) -> ResourceSchema:
+    """All resources that any of these has more than 0 of."""
+    said = {id(one.request): one.request for one in pods}.values()
+    found = {resource for vector in (*nodes, *said) for resource, value in vector.items() if value}
+    found |= {adjustment.resource for one in pods for adjustment in one.spec.adjustments}
+    return ResourceSchema.of(sorted(found, key=lambda resource: (resource != "ephemeral-storage", resource)))
+
+
+def _matrix(schema: ResourceSchema, vectors: list[Amounts]) -> Ints:
+    """int64[rows, R]"""
+    rows = [[vector.get(resource, 0) for resource in schema.names] for vector in vectors]
+    return np.array(rows, dtype=np.int64).reshape(len(vectors), len(schema))

@@ -1,0 +1,224 @@
+"""Create and delete pods as the workload controllers would, up to the state after any rollout.
+
+A controller's existing pods count toward its replicas. Pods are deleted only on behalf of a
+manifest, never of a live controller, so a dump taken during a rollout is read as it is.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from itertools import count, islice
+from typing import Final
+
+from k8slab import limits
+from k8slab.datasets.kubernetes import templates
+from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.ownership import TEMPLATE_HASH, pods_by_controller
+from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
+from k8slab.datasets.kubernetes.replicas import desired_job_pods, desired_replicas, inactive_reason
+from k8slab.datasets.kubernetes.templates import with_metadata
+
+_INT32: Final = 2**31 - 1
+_REVISION_HASH: Final = "controller-revision-hash"
+_JOB_INDEX: Final = "batch.kubernetes.io/job-completion-index"
+
+
+@dataclass(frozen=True)
+class _Plan:
+    """A controller, its template pod, the existing pods that it keeps, and the number that it wants."""
+
+    controller: ApiObject
+    template: ApiObject
+    kept: list[ApiObject]
+    replicas: int
+
+
+def expand_controllers(dump: Dump, nodes: Nodes) -> list[ApiObject]:
+    """Return all pods in input order, and add the ReplicaSets of new Deployments to `dump`."""
+    return _Expansion(dump, nodes).run()
+
+
+class _Expansion:
+    def __init__(self, dump: Dump, nodes: Nodes) -> None:
+        self._dump, self._nodes, self._report = dump, nodes, dump.report
+        self._deleted: set[ApiObject] = set()
+        self._used_names: defaultdict[str, set[str]] = defaultdict(set)
+        self._autoscalers = {}
+        for one in dump.of("HorizontalPodAutoscaler"):
+            target = one.spec.inside("scaleTargetRef")
+            self._autoscalers[target.text("kind"), one.namespace, target.text("name")] = one
+
+    def run(self) -> list[ApiObject]:
+        pods = [self._applied_pod(pod) for pod in self._dump.of("Pod")]
+        owned = pods_by_controller(self._dump, pods)
+        plans = [plan for controller in owned if (plan := self._plan(controller, owned[controller]))]
+        if not plans:
+            return pods
+        limits.PODS.check(sum(plan.replicas for plan in plans), f"{self._dump.origin}, all controllers")
+        pods = [pod for pod in pods if pod not in self._deleted]
+        for pod in pods:
+            self._used_names[pod.namespace].add(pod.name)
+        for plan in plans:
+            created = list(self._create(plan))
+            if plan.controller.is_live and not plan.controller.previous:
+                self._report.add("missing-replicas", plan.controller.title, sum(pod.count for pod in created))
+            pods += created
+        # The pending pods of a controller in the workload belong to the workload, whichever input lists them.
+        claimed = {pod for plan in plans if plan.controller.in_workload for pod in plan.kept if not node_of(pod)}
+        pods = [replace(pod, in_workload=True) if pod in claimed else pod for pod in pods]
+        return sorted(pods, key=lambda pod: pod.number)
+
+    def _applied_pod(self, pod: ApiObject) -> ApiObject:
+        """Return the live pod if a Pod manifest of the same name does not change it."""
+        if pod.previous is None or pod.is_live or is_finished(pod.previous):
+            return pod
+        unchanged = templates.matches_template(pod.previous, pod)
+        self._report.add("unchanged" if unchanged else "rolled-out", pod.title)
+        return replace(pod.previous, in_workload=pod.in_workload) if unchanged else pod
+
+    def _plan(self, controller: ApiObject, pods: list[ApiObject]) -> _Plan | None:
+        if reason := inactive_reason(controller, pods):
+            # An object with nothing but a selector serves the default topology spread constraints.
+            if controller.spec.content.keys() != {"selector"}:
+                self._report.add("inactive", f"{controller.title} ({reason})")
+            return None
+        template = templates.template_pod(controller)
+        is_applied = not controller.is_live or controller.previous is not None
+        kept = [pod for pod in pods if not is_finished(pod) and not pod.metadata.get("deletionTimestamp")]
+        if controller.kind == "DaemonSet":
+            replicas = len(templates.daemon_nodes(template, self._nodes))
+            kept = [pod for pod in pods if not is_finished(pod)]  # A replacement waits until the old pod is gone.
+        elif controller.kind == "Job":
+            # A live Job with fewer pods than its parallelism is in backoff.
+            replicas = len(kept) if pods and not is_applied else desired_job_pods(controller, pods)
+        else:
+            autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
+            replicas = desired_replicas(controller, autoscaler, self._report)
+            if kept and controller.spec.get("replicas") is None:
+                replicas = max(replicas, len(kept))
+        if is_applied:
+            kept = self._roll_out(controller, template, self._scale_down(controller, kept, replicas))
+        elif kept and kept[0].origin != controller.origin and not templates.matches_template(kept[0], template):
+            self._report.add("not-rolled-out", f"{controller.title} (a live object, not a manifest)", len(kept))
+        if not replicas and not pods and (is_applied or controller.kind == "DaemonSet"):
+            reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
+            self._report.add("inactive", f"{controller.title} ({reason})")
+        return _Plan(controller, template, kept, replicas)
+
+    def _scale_down(self, controller: ApiObject, pods: list[ApiObject], replicas: int) -> list[ApiObject]:
+        if controller.kind in ("DaemonSet", "Job"):
+            return pods
+        if controller.kind == "StatefulSet":
+            surplus = [pod for pod in pods if _ordinal(pod) not in _ordinals(controller, replicas)]
+        else:
+            ranked = sorted(pods, key=lambda pod: (not node_of(pod), str(pod.metadata.get("creationTimestamp"))))
+            surplus = ranked[replicas:]
+        return self._delete(pods, surplus, "scaled-down", controller)
+
+    def _roll_out(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> list[ApiObject]:
+        if controller.previous:
+            changed = [] if templates.same_template(template, templates.template_pod(controller.previous)) else pods
+        else:
+            changed = [pod for pod in pods if not templates.matches_template(pod, template)]
+        updated = [pod for pod in changed if _updates(controller, pod)]
+        self._report.add("unchanged", controller.title, len(pods) - len(changed))
+        self._report.add("not-rolled-out", f"{controller.title} (no rolling update)", len(changed) - len(updated))
+        return self._delete(pods, updated, "rolled-out", controller)
+
+    def _delete(self, pods: list[ApiObject], deleted: list[ApiObject], code: str, owner: ApiObject) -> list[ApiObject]:
+        self._report.add(code, owner.title, len(deleted))
+        self._deleted.update(deleted)
+        return [pod for pod in pods if pod not in self._deleted]
+
+    def _create(self, plan: _Plan) -> Iterator[ApiObject]:
+        kind, missing = plan.controller.kind, plan.replicas - len(plan.kept)
+        if kind == "DaemonSet":
+            yield from self._daemon_pods(plan)
+        elif missing <= 0:
+            return
+        elif kind == "StatefulSet":
+            yield from islice(self._stateful_pods(plan), missing)
+        elif kind == "Job":
+            yield from self._job_pods(plan, missing)
+        else:
+            pod = self._deployment_pod(plan) if kind == "Deployment" else plan.template
+            yield replace(pod, replica_names=self._new_names(pod, missing))
+
+    def _daemon_pods(self, plan: _Plan) -> Iterator[ApiObject]:
+        covered = set(map(templates.target_node, plan.kept))
+        nodes = [node for node in templates.daemon_nodes(plan.template, self._nodes) if node not in covered]
+        for node, name in zip(nodes, self._new_names(plan.template, len(nodes)), strict=True):
+            yield with_metadata(templates.pin_to_node(plan.template, node), {}, name=name)
+
+    def _stateful_pods(self, plan: _Plan) -> Iterator[ApiObject]:
+        used, revision = self._used_names[plan.controller.namespace], _revision(plan, _REVISION_HASH)
+        for ordinal in _ordinals(plan.controller, plan.replicas):
+            name = f"{plan.controller.name}-{ordinal}"
+            existing = self._dump.get("Pod", f"{plan.controller.namespace}/{name}")
+            if name not in used or (existing and is_finished(existing)):
+                used.add(name)
+                labels = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(ordinal)}
+                yield with_metadata(plan.template, {**labels, _REVISION_HASH: revision}, name=name)
+
+    def _job_pods(self, plan: _Plan, missing: int) -> Iterator[ApiObject]:
+        job, pod = plan.controller, plan.template
+        if not job.spec.flag("manualSelector"):
+            pod = with_metadata(pod, {"job-name": job.name, "batch.kubernetes.io/job-name": job.name})
+        names = self._new_names(pod, missing)
+        if job.spec.text("completionMode") != "Indexed":
+            yield replace(pod, replica_names=names)
+            return
+        active = {one.labels.get(_JOB_INDEX) for one in plan.kept}
+        indexes = (index for index in map(str, count()) if index not in active)
+        yield from (with_metadata(pod, {_JOB_INDEX: next(indexes)}, name=name) for name in names)
+
+    def _deployment_pod(self, plan: _Plan) -> ApiObject:
+        """Return the template pod as a member of a ReplicaSet, whose selector the default topology spreading uses."""
+        deployment, revision = plan.controller, _revision(plan, TEMPLATE_HASH)
+        owner = owner_of(plan.kept[-1]) if plan.kept else None
+        name = owner.name if owner else f"{deployment.name}-{revision}"
+        selector = deployment.spec.inside("selector")
+        labels = (selector.pairs("matchLabels") or {}) if selector.content else plan.template.labels
+        if not plan.kept or TEMPLATE_HASH in plan.kept[-1].labels:
+            labels[TEMPLATE_HASH] = revision
+        metadata = {"name": name, "namespace": deployment.namespace}
+        spec = {"selector": {**selector.content, "matchLabels": labels}}
+        self._dump.add_if_absent(ApiObject("ReplicaSet", {"metadata": metadata, "spec": spec}, in_workload=False))
+        references = templates.owner_references("ReplicaSet", name)
+        return with_metadata(plan.template, {TEMPLATE_HASH: revision}, ownerReferences=references)
+
+    def _new_names(self, template: ApiObject, number: int) -> tuple[str, ...]:
+        used, prefix = self._used_names[template.namespace], template.name
+        names = tuple(islice((name for index in count() if (name := f"{prefix}-{index}") not in used), number))
+        used.update(names)
+        return names
+
+
+def _revision(plan: _Plan, label: str) -> str:
+    existing = plan.kept[-1].labels.get(label) if plan.kept else None
+    return existing or templates.template_hash(plan.template)
+
+
+def _ordinals(stateful_set: ApiObject, replicas: int) -> range:
+    start = stateful_set.spec.inside("ordinals").whole("start", 0, _INT32, 0)
+    return range(start, start + replicas)
+
+
+def _ordinal(pod: ApiObject) -> int:
+    suffix = pod.name.rpartition("-")[2]
+    return int(suffix) if suffix.isdecimal() and len(suffix) <= 10 else -1
+
+
+def _updates(controller: ApiObject, pod: ApiObject) -> bool:
+    """Return whether a controller replaces this pod when its template changes."""
+    if controller.kind == "Deployment":
+        return not controller.spec.flag("paused")
+    strategy = controller.spec.inside("updateStrategy")
+    if controller.kind not in ("StatefulSet", "DaemonSet") or strategy.text("type") == "OnDelete":
+        return False
+    partition = strategy.inside("rollingUpdate").whole("partition", 0, _INT32, 0)
+    return _ordinal(pod) not in _ordinals(controller, partition)

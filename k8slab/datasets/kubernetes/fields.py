@@ -1,0 +1,305 @@
+"""Kubernetes objects whose fields are checked when they are read."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from fractions import Fraction
+from functools import cached_property
+from typing import Any, Final, Never, TypeAlias
+
+from k8slab.domain.api_parsing import UNVALIDATED, describe, refuse, whole_of
+from k8slab.domain.instants import to_ns
+from k8slab.errors import InputError, QuantityError
+from k8slab.units import parse_quantity
+
+Exact: TypeAlias = dict[str, Fraction]
+
+_WITHOUT_NAMESPACE: Final = ("Node", "Namespace", "PriorityClass", "RuntimeClass")
+_LARGEST: Final = 2**63 - 1
+_BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")
+_NUMBER_AND_UNIT: Final = re.compile(r" ?[0-9.,]+ ?[A-Za-z]{0,10} ?")
+_INSTANT: Final = re.compile(
+    r"([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9]{2}:[0-9]{2}:[0-9]{2})(?:\.([0-9]+))?([Zz]|[+-][0-9]{2}:[0-9]{2})"
+)
+
+
+def is_object(value: object) -> bool:
+    """Whether this is an object of a dump; dict first, as the question is asked a million times."""
+    return isinstance(value, dict) or isinstance(value, Mapping)  # noqa: SIM101
+
+
+@dataclass(frozen=True, eq=False)
+class ApiObject:
+    """One Kubernetes object.
+
+    Parameters
+    ----------
+    kind : str
+        The object's kind.
+    content : mapping
+        The parsed object. It is never modified.
+    number : int
+        Its position in the input.
+    origin : str
+        The file that it came from, for messages.
+    in_workload : bool
+        Whether it was given as part of the workload, and not only of the cluster.
+    previous : ApiObject, optional
+        The live object of the same name that this one is applied over.
+    controller : ApiObject, optional
+        For a pod that was created from a template, the object that holds the template.
+    replica_names : tuple of str
+        If not empty, this pod stands for one identical pod per name, so that replicas are parsed once.
+    """
+
+    kind: str
+    content: Mapping[str, Any]
+    number: int = 0
+    origin: str = ""
+    in_workload: bool = True
+    previous: ApiObject | None = None
+    controller: ApiObject | None = None
+    replica_names: tuple[str, ...] = ()
+
+    @cached_property
+    def name(self) -> str:
+        name = self.metadata.get("name")
+        if not isinstance(name, str) or not name:
+            refuse(f"{self._position}: metadata.name", name, "a name")
+        return name
+
+    @cached_property
+    def namespace(self) -> str:
+        namespace = self.metadata.get("namespace") or "default"
+        if not isinstance(namespace, str | int):
+            refuse(f"{self._position}: metadata.namespace", namespace, "a name")
+        return str(namespace)
+
+    @property
+    def count(self) -> int:
+        """The number of objects that this one stands for."""
+        return len(self.replica_names) or 1
+
+    @property
+    def has_uid(self) -> bool:
+        """Whether an API server has stored the object, and therefore validated it and set its defaults."""
+        return bool(self.metadata.get("uid"))
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the object describes something that exists, as opposed to a manifest to apply."""
+        if self.has_uid or self.metadata.get("creationTimestamp") or self.metadata.get("resourceVersion"):
+            return True
+        return any(self.status.content.values())  # Generated manifests have a status of zeros.
+
+    @property
+    def root(self) -> Fields:
+        """The top-level fields."""
+        return Fields(self, self.content, "")
+
+    @property
+    def title(self) -> str:
+        """Kind and name of the object, or of the controller whose template it was created from."""
+        written = self.controller or self
+        return f"{written.kind} {written.full_name}"
+
+    @property
+    def _position(self) -> str:
+        return f"{self.kind} number {self.number} of the dump" + (f" (in {self.origin})" if self.origin else "")
+
+    @cached_property
+    def full_name(self) -> str:
+        """namespace/name, or the name of what has no namespace."""
+        return self.name if self.kind in _WITHOUT_NAMESPACE else f"{self.namespace}/{self.name}"
+
+    def __str__(self) -> str:
+        return f"{self.origin}: {self.title}" if self.origin else self.title
+
+    @cached_property
+    def metadata(self) -> Fields:
+        return self._part("metadata")
+
+    @cached_property
+    def spec(self) -> Fields:
+        return self._part("spec")
+
+    @cached_property
+    def status(self) -> Fields:
+        return self._part("status")
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """Its labels; what YAML took for a number, a truth or nothing is a text again."""
+        labels = self.metadata.get("labels")
+        if labels is None:
+            return {}
+        if not isinstance(labels, Mapping):
+            self.metadata.fail("labels", labels, "an object")
+        return {str(key): text if isinstance(text, str) else self._label(key, text) for key, text in labels.items()}
+
+    def _part(self, key: str) -> Fields:
+        part = self.content.get(key)
+        if part is not None and not is_object(part):
+            refuse(f"{self._position if key == 'metadata' else self}: {key}", part, "an object")
+        return Fields(self, part or {}, f"spec.template.{key}" if self.controller else key)
+
+    def _label(self, key: str, value: object) -> str:
+        """Return a label value that YAML did not parse as a string, as it was written."""
+        if isinstance(value, Mapping | list):
+            self.metadata.fail(f"labels.{key}", value, "a text")
+        if value is None:
+            return ""
+        return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class Fields:
+    """A JSON object somewhere in an object of a dump; whatever isn't as wanted is an error that says where.
+
+    path : where it stands, such as "spec.containers[0]"
+    """
+
+    whose: ApiObject
+    content: Mapping[str, Any]
+    path: str
+
+    def where(self, key: str) -> str:
+        """Object and path of a field, for messages."""
+        return f"{self.whose}: " + f"{self.path}.{key}".removeprefix(".")
+
+    def get(self, key: str) -> Any:
+        """A value as it is, None where there is none."""
+        return self.content.get(key)
+
+    def child(self, key: str) -> Fields | None:
+        """The object under a key, None where there is none."""
+        value = self.content.get(key)
+        if value is None:
+            return None
+        if not is_object(value):
+            self.fail(key, value, "an object")
+        return Fields(self.whose, value, f"{self.path}.{key}")
+
+    def inside(self, *keys: str) -> Fields:
+        """The object under these keys, an empty one where there is none."""
+        here = self
+        for key in keys:
+            here = here.child(key) or Fields(self.whose, {}, f"{here.path}.{key}")
+        return here
+
+    def items(self, key: str) -> list[Fields]:
+        """Each object of a list of objects."""
+        found = self._list(key)
+        for number, item in enumerate(found):
+            if not is_object(item):
+                self.fail(f"{key}[{number}]", item, "an object")
+        return [Fields(self.whose, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(found)]
+
+    def texts(self, key: str) -> tuple[str, ...]:
+        """A list of texts."""
+        found = self._list(key)
+        for number, item in enumerate(found):
+            if not isinstance(item, str):
+                self.fail(f"{key}[{number}]", item, "a text")
+        return tuple(found)
+
+    def text(self, key: str) -> str:
+        """A text, "" where there is none."""
+        value = self.content.get(key)
+        if value is not None and not isinstance(value, str):
+            self.fail(key, value, "a text")
+        return value or ""
+
+    def named(self, key: str) -> str:
+        """A text that must be there."""
+        found = self.text(key)
+        if not (found or UNVALIDATED.get()):
+            self.fail(key, self.content.get(key), "a text")
+        return found
+
+    def choice(self, key: str, options: tuple[str, ...], default: str | None = None) -> str:
+        """One of these texts; without a default it must be there."""
+        value = self.text(key) or default
+        if value is None or not (value in options or value == default or UNVALIDATED.get()):
+            self.fail(key, self.content.get(key), f"one of {', '.join(options)}")
+        return value
+
+    def whole(self, key: str, least: int, most: int, default: int | None = None) -> int:
+        """A whole number in a range; without a default it must be there."""
+        value = self.content.get(key)
+        if value is None and default is not None:
+            return default
+        return whole_of(value, self.where(key), least, most)
+
+    def flag(self, key: str) -> bool:
+        """True or false, which a missing one is."""
+        value = self.content.get(key)
+        if value is not None and not isinstance(value, bool):
+            self.fail(key, value, "true or false")
+        return bool(value)
+
+    def pairs(self, key: str) -> dict[str, str] | None:
+        """Texts by text, None where there is no such object."""
+        found = self.child(key)
+        if found is None:
+            return None
+        for name, value in found.content.items():
+            if not isinstance(value, str):
+                found.fail(name, value, "a text")
+        return dict(found.content)
+
+    def quantities(self, key: str) -> Exact:
+        """The exact quantities of a resource list."""
+        found = self.inside(key)
+        return {resource: found.quantity(resource) for resource in found.content}
+
+    def quantity(self, key: str) -> Fraction:
+        """One quantity, exact; beyond int64 a binary one is as much as int64 holds, as in Kubernetes."""
+        value, where = self.content.get(key), self.where(key)
+        if not isinstance(key, str):
+            raise InputError(f"{where}: the resource name is not a string")
+        try:
+            exact = parse_quantity(value, where)  # type: ignore[arg-type]  # whatever the dump says
+        except QuantityError:
+            if describe(value) != repr(value) and not _NUMBER_AND_UNIT.fullmatch(str(value)):
+                raise QuantityError(f'{where} is {describe(value)}; wanted a quantity such as "500m"') from None
+            if not isinstance(value, str) or not _BINARY.fullmatch(value):
+                raise
+            exact = Fraction(_LARGEST)
+        if exact < 0:
+            raise InputError(f"{where} is {value!r}; wanted 0 or more")
+        return exact
+
+    def instant(self, key: str) -> int | None:
+        """Nanoseconds since 1970 of a time, None where there is none."""
+        value = self.content.get(key)
+        if value is None:
+            return None
+        instant = to_ns(value) if isinstance(value, datetime) else _instant(value)  # YAML knows times
+        if instant is None or not -_LARGEST < instant < _LARGEST:
+            self.fail(key, value, "a time such as 2026-01-31T12:00:00Z, from 1678 to 2262")
+        return instant
+
+    def fail(self, key: str, found: object, wanted: str) -> Never:
+        """Raises the InputError of one field."""
+        refuse(self.where(key), found, wanted)
+
+    def _list(self, key: str) -> list[Any]:
+        value = self.content.get(key)
+        if value is not None and not isinstance(value, list):
+            self.fail(key, value, "a list")
+        return value or []
+
+
+def _instant(value: object) -> int | None:
+    match = _INSTANT.fullmatch(value) if isinstance(value, str) else None
+    if match is None:
+        return None
+    try:
+        whole = datetime.fromisoformat((match[1] + match[3]).upper())
+    except ValueError:
+        return None
+    return to_ns(whole) + int(((match[2] or "") + "0" * 9)[:9])

@@ -1,0 +1,88 @@
+"""Find the workload controller that each existing pod belongs to."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.domain.api_parsing import equality_of, selector_of
+from k8slab.domain.pod_spec import Selector
+from k8slab.domain.selectors import selects
+
+# StatefulSets come first because their pod names are fixed. Other controllers pick names that are still free.
+CONTROLLER_KINDS: Final = ("StatefulSet", "DaemonSet", "Deployment", "ReplicaSet", "ReplicationController", "Job")
+TEMPLATE_HASH: Final = "pod-template-hash"
+
+
+def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, list[ApiObject]]:
+    """Return the pods of each top-level controller. A Deployment stands for its ReplicaSets."""
+    owned: dict[ApiObject, list[ApiObject]] = {
+        one: [] for kind in CONTROLLER_KINDS for one in dump.of(kind) if _top_level(dump, one) is one
+    }
+    if not owned:
+        return owned
+    adopters: defaultdict[str, list[tuple[ApiObject, Selector]]] = defaultdict(list)
+    for one in owned:
+        if one.spec.get("template") and (selector := _selector(one)):
+            adopters[one.namespace].append((one, selector))
+    by_owner: dict[tuple[str, str, str], ApiObject | None] = {}
+    for pod in pods:
+        if owner := owner_of(pod):
+            key = (pod.namespace, owner.kind, owner.name)
+            if key not in by_owner:
+                by_owner[key] = _controller_of(dump, pod, owner.kind, owner.name)
+            controller = by_owner[key]
+        else:
+            controller = _adopter(pod, adopters[pod.namespace])
+        if controller is not None and controller in owned:
+            owned[controller].append(pod)
+    return owned
+
+
+def _selector(controller: ApiObject) -> Selector | None:
+    selector, where = controller.spec.get("selector"), controller.spec.where("selector")
+    if selector is None:
+        return None
+    return equality_of(selector, where) if controller.kind == "ReplicationController" else selector_of(selector, where)
+
+
+def _top_level(dump: Dump, controller: ApiObject) -> ApiObject:
+    if controller.kind != "ReplicaSet":
+        return controller
+    owner = owner_of(controller)
+    if owner is None:
+        return _deployment_by_name(dump, controller.name, controller) or controller
+    deployment = dump.get("Deployment", f"{controller.namespace}/{owner.name}") if owner.kind == "Deployment" else None
+    return deployment or controller
+
+
+def _controller_of(dump: Dump, pod: ApiObject, kind: str, name: str) -> ApiObject | None:
+    if controller := dump.get(kind, f"{pod.namespace}/{name}"):
+        return _top_level(dump, controller)
+    return _deployment_by_name(dump, name, pod) if kind == "ReplicaSet" else None
+
+
+def _deployment_by_name(dump: Dump, replica_set: str, member: ApiObject) -> ApiObject | None:
+    """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH, and a member's labels."""
+    for name in (replica_set.rpartition("-")[0], replica_set):
+        deployment = dump.get("Deployment", f"{member.namespace}/{name}")
+        if deployment and selects(_selector(deployment) or (), member.labels):
+            return deployment
+    return None
+
+
+def _adopter(pod: ApiObject, candidates: list[tuple[ApiObject, Selector]]) -> ApiObject | None:
+    """Return the controller that adopts a pod without an owner."""
+    labels = pod.labels if candidates else {}
+    for controller, selector in candidates:
+        if not selects(selector, labels):
+            continue
+        if controller.kind == "StatefulSet" and pod.name.rpartition("-")[0] != controller.name:
+            continue
+        # A Deployment's ReplicaSets also select the template hash, which a bare pod lacks.
+        if controller.kind != "Deployment" or TEMPLATE_HASH in labels:
+            return controller
+    return None

@@ -1,0 +1,146 @@
+"""Run the stages of the input pipeline, and return the columns of a cluster or a workload."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final, Literal, Never
+
+from k8slab.datasets import _parts
+from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.columns import Columns, Nodes, assigned_pod_columns, node_table, pod_columns
+from k8slab.datasets.kubernetes.controllers import expand_controllers
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.objects import api_objects
+from k8slab.datasets.kubernetes.pods import (
+    DEFAULT_SCHEDULER,
+    PodReader,
+    is_finished,
+    node_of,
+    nominated_node,
+    scheduler_of,
+    waits,
+)
+from k8slab.datasets.kubernetes.selection import in_arrival_order, pending_pods, report_unmodeled
+from k8slab.datasets.kubernetes.sources import Source
+from k8slab.errors import InputError
+from k8slab.units import counted
+
+Which = Literal["pending", "all", "given"]
+
+_WHICH: Final = {"pending": "pending pod", "all": "unfinished pod", "given": "unfinished pod"}
+
+
+@contextmanager
+def gc_paused() -> Iterator[None]:
+    """Pause the cycle collector, which would walk a dump's millions of objects repeatedly.
+
+    Parsing 55,000 pods (240 MB of JSON) takes 2.5 s instead of 7.5 s.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def resolve_pods(dump: Dump, nodes: Nodes) -> list[ApiObject]:
+    """Return all pods after controller expansion and admission."""
+    pods = list(Admission(dump).admit(expand_controllers(dump, nodes)))
+    dump.report.add("finished", count=sum(map(is_finished, pods)))
+    return pods
+
+
+def assign_pods(dump: Dump, nodes: Nodes, pods: list[ApiObject]) -> Columns:
+    """Return the cluster columns that depend on the pods and on other objects than nodes."""
+    names = set(nodes.names)
+    unfinished = [pod for pod in pods if not is_finished(pod)]
+    bound, waiting, lost = [], [], []
+    for pod in unfinished:
+        if (node := node_of(pod)) in names:
+            bound.append(pod)
+        elif node:
+            lost.append(pod)
+            dump.report.add("missing-node", node, pod.count)
+        else:
+            waiting.append(pod)
+    nominated = [pod for pod in waiting if nominated_node(pod) in names]
+    skipped = _passed_over(
+        (count_pods(waiting) - len(nominated), "pod", " without a node"),
+        (len(pods) - len(unfinished), "finished pod", ""),
+        (count_pods(lost), "pod", " on nodes that are not in it"),
+        (dump.others.total(), "object", f" of other kinds ({', '.join(sorted(dump.others))})"),
+    )
+    found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
+    found += f", {counted(len(nominated), 'nominated pod')}" if nominated else ""
+    columns = assigned_pod_columns(nodes, bound, nominated, dump.origin)
+    return {**columns, "objects": api_objects(dump), "source": f"{dump.origin}: {found}{skipped}"}
+
+
+@gc_paused()
+def cluster_columns(source: Source) -> Columns:
+    """Return the columns for Cluster.from_kubernetes. "bound" and "nominated" hold workload columns or None."""
+    dump = Dump.read(source)
+    if not dump.of("Node"):
+        refuse_without_nodes(dump)
+    nodes = node_table(dump.of("Node"))
+    columns = assign_pods(dump, nodes, resolve_pods(dump, nodes))
+    allocatable = _parts.widened(nodes.allocatable, nodes.schema, columns["schema"])
+    return {**vars(nodes), **columns, "allocatable": allocatable, "notices": dump.report.notices()}
+
+
+@gc_paused()
+def workload_columns(source: Source, which: Which, scheduler: str | Collection[str] | None) -> Columns:
+    """Return the columns for Workload.from_kubernetes."""
+    if which not in _WHICH:
+        raise InputError(f'which={which!r}: wanted "pending", "all" or "given"')
+    dump, what = Dump.read(source), _WHICH[which]
+    nodes = node_table(dump.of("Node") if dump.of("DaemonSet") else [])
+    all_pods = resolve_pods(dump, nodes)
+    candidates = [pod for pod in all_pods if (waits(pod) if which == "pending" else not is_finished(pod))]
+    names = {scheduler} if scheduler and isinstance(scheduler, str) else set(scheduler or ())
+    if which == "pending":
+        names = names or {DEFAULT_SCHEDULER}
+        pods = pending_pods(all_pods, names, dump.report)
+    else:
+        pods = [pod for pod in candidates if not names or scheduler_of(pod) in names]
+        pods = pods if which == "given" else in_arrival_order(pods)
+    others = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - names)) if names else ""
+    if not pods and others:
+        wanted = " or ".join(map(repr, sorted(names)))
+        raise InputError(f"{dump.origin}: no {what}s of scheduler {wanted} in it, only of {others}")
+    if not pods:
+        refuse_without_pods(dump, f"{what}s")
+    skipped = _passed_over(
+        (count_pods(candidates) - count_pods(pods), what, f" of other schedulers ({others})"),
+        (count_pods(all_pods) - count_pods(candidates), "other pod", ""),
+    )
+    description = f"{dump.origin}: {counted(count_pods(pods), what)}{skipped}"
+    columns = pod_columns(pods, PodReader(keep_node=which == "given"), description)
+    report_unmodeled(pods, nodes, dump.report)
+    return {**columns, "notices": dump.report.notices()}
+
+
+def count_pods(pods: Iterable[ApiObject]) -> int:
+    """Return the number of pods, including replicas."""
+    return sum(pod.count for pod in pods)
+
+
+def refuse_without_nodes(dump: Dump) -> Never:
+    """Raise the error for a cluster input that has no nodes."""
+    raise InputError(f"{dump.origin}: no nodes in it ({dump.found()}); wanted `kubectl get nodes,pods -A -o json`")
+
+
+def refuse_without_pods(dump: Dump, what: str, remedy: str = "") -> Never:
+    """Raise the error for an input that has no pods to place, with the notices that may explain why."""
+    reasons = "".join(f" {notice}" for notice in dump.report.notices())
+    raise InputError(f"{dump.origin}: no {what} in it ({dump.found()}).{reasons} {remedy}".rstrip())
+
+
+def _passed_over(*counts: tuple[int, str, str]) -> str:
+    text = ", ".join(counted(count, what) + where for count, what, where in counts if count)
+    return f"; passed over {text}" if text else ""

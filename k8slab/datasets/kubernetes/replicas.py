@@ -1,0 +1,56 @@
+"""The number of pods that a controller keeps active."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from k8slab import limits
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.report import Report
+
+_JOB_ENDED: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
+_INT32: Final = 2**31 - 1
+
+
+def inactive_reason(controller: ApiObject, pods: list[ApiObject]) -> str:
+    """Return why a controller with these existing pods creates no more; "" if it may."""
+    if controller.metadata.get("deletionTimestamp"):
+        return "being deleted"
+    if not controller.spec.inside("template", "spec").content:
+        return "no pod template"
+    if controller.kind == "Deployment" and controller.spec.flag("paused") and not (pods or controller.is_live):
+        return "paused"
+    if controller.kind != "Job":
+        return ""
+    conditions = (controller.previous or controller).status.items("conditions")
+    if any(one.text("type") in _JOB_ENDED and one.get("status") in ("True", True) for one in conditions):
+        return "finished"
+    return "suspended" if controller.spec.flag("suspend") else ""
+
+
+def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report: Report) -> int:
+    """Return spec.replicas. The count of a manifest is brought within the bounds of its autoscaler."""
+    replicas = _replica_count(controller.spec, "replicas")
+    # An autoscaler leaves a target with 0 replicas alone.
+    if autoscaler is None or controller.is_live or not replicas:
+        return replicas
+    maximum = autoscaler.spec.whole("maxReplicas", 1, _INT32, _INT32)
+    bounded = min(max(replicas, _replica_count(autoscaler.spec, "minReplicas")), maximum)
+    if bounded != replicas:
+        report.add("autoscaled", f"{controller.title} ({replicas:,} to {bounded:,})")
+    return bounded
+
+
+def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
+    """Return the number of pods that a Job runs at once, given those that have succeeded."""
+    parallelism = _replica_count(job.spec, "parallelism")
+    recorded = (job.previous or job).status.whole("succeeded", 0, _INT32, 0)
+    succeeded = max(recorded, sum(pod.status.get("phase") == "Succeeded" for pod in pods))
+    if job.spec.get("completions") is None:
+        return 0 if succeeded else parallelism
+    return max(0, min(parallelism, job.spec.whole("completions", 0, _INT32) - succeeded))
+
+
+def _replica_count(spec: Fields, key: str) -> int:
+    limits.REPLICAS.check(spec.get(key), spec.where(key))
+    return spec.whole(key, 0, limits.REPLICAS.maximum, 1)

@@ -1,0 +1,77 @@
+"""Count what the input pipeline skips, changes or does not model, and word it as notices."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import Final
+
+from k8slab.domain.notices import Notice
+from k8slab.units import counted
+
+# Notice code -> (what is counted, message). {0} is the count with its noun, {1} the details.
+_MESSAGES: Final = {
+    "placed-again": ("running pod", "No pods are pending, so placing {0} again."),
+    "immovable": ("running pod", "Kept {0} in place: {1}."),
+    "unknown-field": ("unknown field", "Ignored {0}: {1}."),
+    "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
+    "other-scheduler": ("pod", "Skipped {0} of other schedulers: {1}."),
+    "rejected": ("pod", "Skipped {0} that the API server would reject: {1}."),
+    "gated": ("pod", "Skipped {0} with scheduling gates: {1}."),
+    "outside-workload": (
+        "pending pod", "Skipped {0} of the cluster input: {1}. To include them, give that input as a workload too."
+    ),
+    "missing-node": ("pod", "Skipped {0} bound to nodes that are not in the cluster: {1}."),
+    "workload-node": ("node", "Skipped {0} found only in the workload input: {1}. Nodes come from the cluster input."),
+    "node-name": ("new pod", "Bound {0} by spec.nodeName, without scheduling: {1}."),
+    "inactive": ("controller", "Created no pods for {0}: {1}."),
+    "replaced": ("object", "Used the later definition, or the manifest, of {0} defined more than once: {1}."),
+    "unchanged": ("existing pod", "Kept {0} that the manifests do not change: {1}."),
+    "rolled-out": ("existing pod", "Removed {0} whose spec has changed, as after a completed rollout: {1}."),
+    "not-rolled-out": ("existing pod", "Kept {0} despite a different template: {1}."),
+    "scaled-down": ("existing pod", "Removed {0} beyond the new replica count: {1}."),
+    "missing-replicas": ("pod", "Created {0} that live controllers lack in the input: {1}."),
+    "autoscaled": ("controller", "Set the replicas of {0} to the nearest HorizontalPodAutoscaler bound: {1}."),
+    "helm-hook": ("Helm hook", "Included {0}: {1}. Use `helm template --no-hooks` to leave hooks out."),
+    "missing-class": ("pod", "Ignored a class that is not in the input for {0}: {1}."),
+    "missing-label": ("pod", "No node has a label that the nodeSelector of {0} requires: {1}."),
+    "gpu-name": ("pod", "The nodes and {0} use different resource names for GPUs: {1}. Rename the table column."),
+    "volumes": ("pod", "Volume topology and attach limits are not modeled, which affects {0}: {1}."),
+    "resource-claims": ("pod", "Resource claims are not modeled, which affects {0}: {1}."),
+    "numeric-toleration": ("pod", "Tolerations with the operators Lt and Gt are not modeled, which affects {0}: {1}."),
+    "quota": ("new pod", "ResourceQuotas are not enforced for {0} in these namespaces: {1}."),
+    "kustomization": ("kustomization", "Did not apply {0}: {1}. Use the output of `kubectl kustomize` instead."),
+    "finished": ("finished or deleted pod", "Skipped {0}."),
+    "unused-kind": ("object", "Skipped {0} that placement does not use: {1}."),
+    "other-document": ("document", "Skipped {0} without a Kubernetes kind: {1}."),
+    "other-file": ("file", "Skipped {0} other than JSON or YAML: {1}."),
+}  # fmt: skip
+_MAX_DETAILS: Final = 5
+# Users must see each of these names, so the lists are cut much later.
+_MAX_DETAILS_BY_CODE: Final = dict.fromkeys(("unknown-field", "unknown-kind", "other-scheduler", "immovable"), 40)
+
+
+class Report:
+    """Counts by notice code and detail."""
+
+    def __init__(self) -> None:
+        self._counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
+
+    def add(self, code: str, detail: str = "", count: int = 1) -> None:
+        """Record `count` occurrences. `detail` names the object or the reason."""
+        assert code in _MESSAGES, code
+        if count:
+            self._counts[code][detail] += count
+
+    def notices(self) -> tuple[Notice, ...]:
+        """Return one notice per code, the most important first."""
+        return tuple(_notice(code, self._counts[code]) for code in _MESSAGES if code in self._counts)
+
+
+def _notice(code: str, counts: Counter[str]) -> Notice:
+    noun, message = _MESSAGES[code]
+    with_counts = 1 < len(counts) < counts.total()
+    shown = counts.most_common(_MAX_DETAILS_BY_CODE.get(code, _MAX_DETAILS))
+    details = ", ".join(f"{detail} ({count:,})" if with_counts else detail for detail, count in shown)
+    if len(shown) < len(counts):
+        details += f" and {len(counts) - len(shown):,} more"
+    return Notice(code, message.format(counted(counts.total(), noun), details), counts.total())

@@ -1,0 +1,110 @@
+"""Select the pods to place, and report those that are left out or only partly modeled."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of, scheduler_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.moving import DO_NOT_DISRUPT, SAFE_TO_EVICT
+
+# The volume sources that kube-scheduler's volume plugins examine.
+_SCHEDULED_VOLUMES: Final = frozenset({
+    "persistentVolumeClaim", "ephemeral", "awsElasticBlockStore", "azureDisk", "cinder", "gcePersistentDisk", "iscsi",
+    "portworxVolume", "rbd", "vsphereVolume",
+})  # fmt: skip
+
+
+def pending_pods(pods: list[ApiObject], schedulers: Collection[str], report: Report) -> list[ApiObject]:
+    """Return the workload's pods that wait for one of the schedulers, in arrival order."""
+    pending = []
+    for pod in pods:
+        if is_finished(pod):
+            continue
+        if node_of(pod):
+            if pod.in_workload and not pod.is_live:
+                report.add("node-name", pod.title, pod.count)
+        elif pod.metadata.get("deletionTimestamp"):
+            report.add("finished")
+        elif scheduler_of(pod) not in schedulers:
+            report.add("other-scheduler", scheduler_of(pod), pod.count)
+        elif pod.spec.get("schedulingGates"):
+            report.add("gated", pod.title, pod.count)
+        elif not pod.in_workload:
+            report.add("outside-workload", pod.title, pod.count)
+        else:
+            pending.append(pod)
+    return in_arrival_order(pending)
+
+
+def movable_pods(pods: list[ApiObject], nodes: Nodes, schedulers: Collection[str], report: Report) -> list[ApiObject]:
+    """Return the running pods that could run on another node, in arrival order."""
+    movable = []
+    for pod in pods:
+        if is_finished(pod) or not node_of(pod):
+            continue
+        if not (reason := _immovable_reason(pod, schedulers)):
+            movable.append(pod)
+        elif nodes.names.row(node_of(pod)) >= 0:
+            report.add("immovable", reason, pod.count)
+    report.add("placed-again", count=len(movable))
+    return in_arrival_order(movable)
+
+
+def in_arrival_order(pods: Iterable[ApiObject]) -> list[ApiObject]:
+    """Sort pods by creation time. New daemon pods come first, because each fits only one node."""
+
+    def key(pod: ApiObject) -> tuple[bool, str]:
+        is_daemon = pod.controller is not None and pod.controller.kind == "DaemonSet"
+        return not is_daemon, str(pod.metadata.get("creationTimestamp") or "")
+
+    return sorted(pods, key=key)
+
+
+def report_unmodeled(pods: list[ApiObject], nodes: Nodes, report: Report) -> None:
+    """Report the properties of the pods to place that can make the result differ from a real cluster's."""
+    hooks = set()
+    for pod in pods:
+        if _uses_volumes(pod):
+            report.add("volumes", pod.title, pod.count)
+        if pod.spec.get("resourceClaims"):
+            report.add("resource-claims", pod.title, pod.count)
+        if any(one.get("operator") in ("Lt", "Gt") for one in pod.spec.items("tolerations")):
+            report.add("numeric-toleration", pod.title, pod.count)
+        missing = [str(key) for key in pod.spec.pairs("nodeSelector") or () if key not in nodes.labels]
+        if missing and len(nodes.names):
+            report.add("missing-label", " and ".join(missing), pod.count)
+        if not pod.is_live and (pod.controller or pod).metadata.inside("annotations").get("helm.sh/hook"):
+            hooks.add(pod.title)
+    for title in sorted(hooks):
+        report.add("helm-hook", title)
+
+
+def _uses_volumes(pod: ApiObject) -> bool:
+    if pod.controller and pod.controller.spec.get("volumeClaimTemplates"):
+        return True
+    return any(not _SCHEDULED_VOLUMES.isdisjoint(volume.content) for volume in pod.spec.items("volumes"))
+
+
+def _immovable_reason(pod: ApiObject, schedulers: Collection[str]) -> str:
+    owner, annotations = owner_of(pod), pod.metadata.inside("annotations")
+    if owner and owner.kind == "DaemonSet":
+        return "DaemonSet pods"
+    if (owner and owner.kind == "Node") or annotations.get("kubernetes.io/config.mirror"):
+        return "static pods"
+    if pod.controller:
+        return "pods with nodeName in their template"
+    if pod.metadata.get("deletionTimestamp"):
+        return "terminating pods"
+    if scheduler_of(pod) not in schedulers:
+        return f"pods of scheduler {scheduler_of(pod)}"
+    if _uses_volumes(pod):
+        return "pods with persistent volumes"
+    if pod.spec.get("resourceClaims"):
+        return "pods with resource claims"
+    if annotations.get(SAFE_TO_EVICT) in ("false", False) or annotations.get(DO_NOT_DISRUPT) in ("true", True):
+        return "pods annotated against eviction"
+    return ""

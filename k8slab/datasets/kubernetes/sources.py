@@ -1,0 +1,160 @@
+"""Find the Kubernetes objects in files, folders, streams and parsed documents."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Any, Final, NamedTuple, Never, TypeAlias
+
+from k8slab.datasets.kubernetes.fields import is_object
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.api_parsing import refuse
+from k8slab.errors import InputError
+from k8slab.files.documents import parse_documents
+from k8slab.files.text import STDIN, read_text, source_name
+
+Source: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Any] | IO[str] | IO[bytes]
+
+UNNAMED: Final = "a dump"
+_SUFFIXES: Final = (".json", ".jsonl", ".yaml", ".yml")
+_KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
+_LOG_START: Final = "==== START logs for "
+_LOG_END: Final = re.compile(r"==== END logs for .*")
+_GO_TEMPLATE: Final = re.compile(r"\{\{-?\s*(?:\.Values|\.Release|\.Chart|include )")
+_RENDER: Final = "Render it first: helm template CHART > rendered.yaml"
+
+
+class Item(NamedTuple):
+    """A parsed object. The items of a typed list take kind and API version from the list."""
+
+    kind: str
+    api_version: str
+    content: Mapping[str, Any]
+
+
+def split_sources(source: Source) -> list[Source]:
+    """Return the separate inputs of an argument. A list of parsed objects is one input."""
+    if not isinstance(source, list | tuple):
+        return [source]
+    if any(isinstance(part, str | os.PathLike) or hasattr(part, "read") for part in source):
+        return list(source)
+    return [list(source)]
+
+
+def name_of(source: Source) -> str:
+    """Return the short name of an input for messages."""
+    if isinstance(source, str | os.PathLike):
+        return source_name(source) or str(source)
+    return Path(str(getattr(source, "name", UNNAMED))).name
+
+
+def has_manifest_suffix(path: str | os.PathLike[str]) -> bool:
+    """Return whether a file is named as JSON or YAML, compressed or not."""
+    return str(path).lower().removesuffix(".gz").endswith(_SUFFIXES)
+
+
+def read_source(source: Any, report: Report) -> Iterator[tuple[str, Iterable[Item]]]:
+    """Yield the name and the objects of each file of one input."""
+    is_path = isinstance(source, str | os.PathLike)
+    if is_path and str(source) != STDIN and os.path.isdir(source):
+        yield from _read_folder(Path(source), report)
+        return
+    origin = name_of(source)
+    documents = _flatten(_parse(source, origin) if is_path or hasattr(source, "read") else [source])
+    if documents and not any(map(_is_manifest, documents)):
+        raise InputError(
+            f"{origin}: no Kubernetes object with a kind; wanted manifests, or `kubectl get nodes,pods -A -o json`"
+        )
+    yield origin, _items(documents, origin, report)
+
+
+def _read_folder(folder: Path, report: Report) -> Iterator[tuple[str, Iterable[Item]]]:
+    for parent, folders, names in os.walk(folder, onerror=_unreadable):
+        if "Chart.yaml" in names and "templates" in folders:
+            raise InputError(f"{parent} is a Helm chart. {_RENDER}")
+        folders[:] = sorted(name for name in folders if not name.startswith("."))
+        links = [name for name in folders if Path(parent, name).is_symlink()]
+        report.add("other-file", "links to folders", len(links))
+        for name in sorted(name for name in names if not name.startswith(".")):
+            path = Path(parent, name)
+            origin = (folder.name / path.relative_to(folder)).as_posix()
+            if name in _KUSTOMIZATIONS:
+                _check_kustomization(path, origin)
+                report.add("kustomization", origin)
+            elif has_manifest_suffix(name):
+                yield origin, _items(_flatten(_parse(path, origin)), origin, report)
+            else:
+                report.add("other-file", name)
+
+
+def _unreadable(error: OSError) -> Never:
+    raise InputError(f"cannot read the folder {error.filename!r}: {error.strerror}") from error
+
+
+def _check_kustomization(path: Path, origin: str) -> None:
+    """Refuse a folder with patches, which would be mistaken for complete objects."""
+    for document in _parse(path, origin):
+        if is_object(document) and (document.get("patches") or document.get("patchesStrategicMerge")):
+            raise InputError(f"{origin} has patches. Render it first: kubectl kustomize {path.parent} > rendered.yaml")
+
+
+def _parse(source: Any, origin: str) -> list[Any]:
+    text = _without_logs(read_text(source, "a dump"))
+    try:
+        return parse_documents(text, origin)
+    except InputError as error:
+        if _GO_TEMPLATE.search(text):
+            raise InputError(f"{error}. This looks like a Helm template. {_RENDER}") from None
+        raise
+
+
+def _without_logs(text: str) -> str:
+    """Blank out the container logs that `kubectl cluster-info dump` prints between its lists."""
+    first, *sections = text.split("\n" + _LOG_START)
+    kept = [first]
+    for section in sections:
+        end = match.end() if (match := _LOG_END.search(section)) else len(section)
+        kept.append("\n" * section.count("\n", 0, end) + section[end:])
+    return "\n---".join(kept)
+
+
+def _flatten(documents: list[Any]) -> list[Any]:
+    return [one for entry in documents for one in (_flatten(entry) if isinstance(entry, list) else [entry])]
+
+
+def _is_manifest(document: Any) -> bool:
+    return is_object(document) and ("kind" in document or ("metadata" in document and "spec" in document))
+
+
+def _items(documents: list[Any], origin: str, report: Report) -> Iterator[Item]:
+    for number, document in enumerate(documents, 1):
+        if _is_manifest(document):
+            yield from _unpack(document, origin, f"document {number}")
+        elif document:
+            report.add("other-document", origin)
+
+
+def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str = "") -> Iterator[Item]:
+    """Yield an object, or the items of a list. `kind` and `version` apply if the object has no kind."""
+    if not is_object(content):
+        raise InputError(f"{origin}: {where} is {type(content).__name__}; wanted an object")
+    if content.get("kind"):
+        kind, version = content["kind"], content.get("apiVersion") or ""
+    if not kind or not isinstance(kind, str):
+        refuse(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
+    if not isinstance(version, str):
+        refuse(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
+    # A custom kind such as AllowList is no list.
+    if not kind.endswith("List") or ("items" not in content and "." in version):
+        yield Item(kind, version, content)
+        return
+    items, paging = content.get("items"), content.get("metadata")
+    if "items" not in content or not isinstance(items, list | None):
+        raise InputError(f"{origin}: {kind}.items is {type(items).__name__}; wanted a list")
+    if is_object(paging) and paging.get("continue"):
+        more = count if isinstance(count := paging.get("remainingItemCount"), int) else "an unknown number of"
+        raise InputError(f"{origin}: {kind} is one page, {more} objects are on the next; wanted the whole list")
+    for number, item in enumerate(items or ()):
+        yield from _unpack(item, origin, f"{kind}.items[{number}]", kind.removesuffix("List"), version)

@@ -1,0 +1,127 @@
+"""Create pods from a controller's template, and tell whether existing pods match it."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.dump import API_VERSIONS
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import PodReader, node_of, scheduler_of
+from k8slab.datasets.kubernetes.requests import effective_requests
+from k8slab.domain.pod_spec import Requirement
+from k8slab.domain.selectors import node_terms_mask, selector_mask
+from k8slab.domain.taints import unwelcome
+
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+# The DaemonSet controller makes its pods tolerate these node.kubernetes.io/ taints.
+_DAEMON_TAINTS: Final = {
+    "not-ready": "NoExecute",
+    "unreachable": "NoExecute",
+    "disk-pressure": "NoSchedule",
+    "memory-pressure": "NoSchedule",
+    "pid-pressure": "NoSchedule",
+    "unschedulable": "NoSchedule",
+}
+
+
+def template_pod(controller: ApiObject) -> ApiObject:
+    """Return a pod of a controller's template. It has the controller's name."""
+    template = controller.spec.inside("template")
+    metadata = {key: template.inside("metadata").get(key) for key in ("labels", "annotations")}
+    metadata |= {"name": controller.name, "namespace": controller.namespace}
+    metadata["ownerReferences"] = owner_references(controller.kind, controller.name)
+    spec = dict(template.inside("spec").content)
+    if controller.kind == "DaemonSet":
+        taints = _DAEMON_TAINTS | ({"network-unavailable": "NoSchedule"} if spec.get("hostNetwork") else {})
+        spec["tolerations"] = [one.content for one in template.inside("spec").items("tolerations")] + [
+            {"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": taints[key]} for key in taints
+        ]
+    content = {"metadata": metadata, "spec": spec}
+    return replace(controller, kind="Pod", content=content, previous=None, controller=controller)
+
+
+def owner_references(kind: str, name: str) -> list[dict[str, Any]]:
+    """Return the metadata.ownerReferences of a controller's pods."""
+    return [{"apiVersion": API_VERSIONS[kind], "kind": kind, "name": name, "controller": True}]
+
+
+def with_metadata(pod: ApiObject, labels: Mapping[str, str], **fields: Any) -> ApiObject:
+    """Return the pod with additional labels, and with other metadata fields replaced."""
+    metadata = {**pod.metadata.content, "labels": {**pod.labels, **labels}, **fields}
+    return replace(pod, content={**pod.content, "metadata": metadata})
+
+
+def template_hash(pod: ApiObject) -> str:
+    """Return a reproducible revision name for a template. It leaves out the environment, which may hold secrets."""
+    said = PodReader().read(pod)
+    return hashlib.sha256(repr((sorted(said.request.items()), said.spec)).encode()).hexdigest()[:10]
+
+
+def daemon_nodes(pod: ApiObject, nodes: Nodes) -> list[str]:
+    """Return the nodes that a DaemonSet's template selects and tolerates."""
+    said = PodReader().read(pod)
+    selector = tuple(Requirement(key, "In", (value,)) for key, value in said.spec.node_selector)
+    eligible = selector_mask(selector, nodes.labels, len(nodes.names))
+    eligible &= node_terms_mask(said.spec.node_required, nodes.labels, nodes.names)
+    tolerated = [not unwelcome((t for t in taints if t.hard), said.tolerations) for taints in nodes.taints.values]
+    eligible &= np.array([*tolerated, True])[nodes.taints.codes]
+    return [name for name in nodes.names.take(np.flatnonzero(eligible)) if node_of(pod) in ("", name)]
+
+
+def pin_to_node(pod: ApiObject, node: str) -> ApiObject:
+    """Replace a daemon pod's required node affinity with its node's name, as the controller does."""
+    affinity = pod.spec.inside("affinity")
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    node_affinity = {**affinity.inside("nodeAffinity").content, _REQUIRED: {"nodeSelectorTerms": [term]}}
+    spec = {**pod.spec.content, "affinity": {**affinity.content, "nodeAffinity": node_affinity}}
+    return replace(pod, content={**pod.content, "spec": spec})
+
+
+def target_node(pod: ApiObject) -> str:
+    """Return the node that a daemon pod runs on or waits for; "" if it has none."""
+    if node_of(pod):
+        return node_of(pod)
+    terms = pod.spec.inside("affinity", "nodeAffinity", _REQUIRED).items("nodeSelectorTerms")
+    return next((name for term in terms for rule in term.items("matchFields") for name in rule.texts("values")), "")
+
+
+def same_template(new: ApiObject, old: ApiObject) -> bool:
+    """Return whether two template pods agree in labels, images and the fields that affect scheduling."""
+    return set(_settings(new)) == set(_settings(old))
+
+
+def matches_template(pod: ApiObject, template: ApiObject) -> bool:
+    """Return whether a pod has every setting of a template. Admission may have added more, such as a sidecar."""
+    is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
+    if is_daemon and template.spec.inside("affinity", "nodeAffinity").get(_REQUIRED):
+        template = pin_to_node(template, target_node(pod))
+    return set(_settings(template)) <= set(_settings(pod))
+
+
+def _settings(pod: ApiObject) -> Iterator[tuple[Any, ...]]:
+    said = PodReader().read(pod)
+    yield from _leaves(pod.labels, ("labels",))
+    yield from (("port", port) for port in said.spec.ports)
+    yield from (("toleration", one) for one in said.tolerations if not one.key.startswith("node.kubernetes.io/"))
+    yield from effective_requests(pod.spec.inside("resources")).items()
+    yield "schedulerName", scheduler_of(pod)
+    for key in ("nodeSelector", "affinity", "topologySpreadConstraints", "priorityClassName", "runtimeClassName"):
+        yield from _leaves(pod.spec.get(key) or None, (key,))
+    for container in (*pod.spec.items("initContainers"), *pod.spec.items("containers")):
+        name = container.text("name")
+        yield name, "image", container.text("image")
+        yield from ((name, *request) for request in effective_requests(container.inside("resources")).items())
+
+
+def _leaves(value: Any, path: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+    if isinstance(value, Mapping | list):
+        for key, child in value.items() if isinstance(value, Mapping) else enumerate(value):
+            yield from _leaves(child, (*path, key))
+    elif value is not None:
+        yield *path, str(value)
