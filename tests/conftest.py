@@ -73,4 +73,6 @@ def _no_pictures_left() -> Iterator[None]:
 @pytest.fixture
 def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """The report without its pictures, which take seconds: for tests of something else."""
-    monkeypatch.setattr("k8slab.analysis.report.picture", lambda draw, height, alt, title="": {"alt": alt, "src": ""})
+    monkeypatch.setattr(
+        "k8slab.analysis.report_figures.picture", lambda draw, height, alt, title="": {"alt": alt, "src": ""}
+    )

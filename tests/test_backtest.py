@@ -69,7 +69,7 @@ def test_an_answer_calls_ties_ties_and_needs_no_pods(costs, waits, told):
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
     ]
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
-    assert found.answer() == f"Over 1h and 1 seed {told}"
+    assert found.answer().startswith(f"Over 1h and 1 seed {told} Too few seeds")
     assert told in found._repr_html_()
     found.plot.pareto()
 
@@ -136,3 +136,26 @@ def test_what_cannot_be_compared(given, message):
     arguments = {"autoscalers": [ClusterAutoscaler(groups=SMALL)], "until": "1h", "progress": False, **given}
     with pytest.raises(InputError, match=message):
         k8slab.backtest(simulation(), arguments.pop("autoscalers"), **arguments)
+
+
+def test_default_seeds_are_reported_as_too_few():
+    variants = {"small": ClusterAutoscaler(groups=SMALL), "large": ClusterAutoscaler(groups=LARGE)}
+    result = k8slab.backtest(simulation(), variants, until="10m", workers=1, progress=False)
+    assert result.seeds_needed == 6
+    assert "with 3, no difference can be statistically significant. At least 6 seeds" in result.answer()
+    assert "6 needed" in repr(result)
+
+
+def test_differences_are_exact_if_the_seed_has_no_effect():
+    steady = k8slab.Simulation(cluster_of(SMALL), Deployment("web", {"cpu": 1}, replicas=2), policy="first-fit")
+    variants = {"small": ClusterAutoscaler(groups=SMALL), "large": ClusterAutoscaler(groups=LARGE)}
+    result = k8slab.backtest(steady, variants, until="6m", workers=1, progress=False)
+    differences = result.differences().set_index("metric")
+    assert differences[["low", "high", "p_value"]].isna().all(axis=None)
+    assert differences.loc["cost", "difference"] == pytest.approx((0.9 - 2 * 0.2) / 10)
+    assert differences.loc["cost", "verdict"] == "higher"
+    assert result.answer().endswith("the differences are exact.")
+
+    pairs = steady.run("1m", progress=False).counterfactual(policy="worst-fit", seeds=6, workers=1, progress=False)
+    assert pairs.exact
+    assert pairs.frame[["low", "high"]].isna().all(axis=None)

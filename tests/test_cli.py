@@ -81,7 +81,7 @@ def test_compare_writes_the_report_and_says_what_came_out(inputs: list[str], tmp
 def test_json_is_all_there_is_on_stdout_and_can_be_run_again(inputs: list[str], tmp_path: Path) -> None:
     result = run("compare", *inputs, "-p", "best-fit", "-p", "random", "--seeds", "2", "--out", str(tmp_path), "--json")
     found = json.loads(result.stdout)
-    assert set(found) == {"answer", "summary", "differences", "files", "manifest"}
+    assert set(found) == {"answer", "summary", "differences", "node_order_sensitivity", "files", "manifest"}
     assert sorted(found["files"]) == sorted(FILES)
     again = k8slab.rerun(
         found["manifest"], k8slab.Cluster.load(inputs[1]), k8slab.Workload.load(inputs[3]), progress=False
@@ -132,7 +132,7 @@ def test_the_main_job(tmp_path: Path) -> None:
     out, err = command.communicate(timeout=600)
     assert command.returncode == 0, err
     found = json.loads(out)
-    assert len(pd.read_csv(tmp_path / "report" / "runs.csv")) == 10 * len(k8slab.policy_names()) >= 60
+    assert len(pd.read_csv(tmp_path / "report" / "runs.csv")) == 10 * len([*k8slab.policy_names(), "fgd"])
     assert found["manifest"]["workload"]["pods"] == 8152
     assert time.monotonic() - started < 300
 
@@ -254,7 +254,7 @@ def test_schedule_shuffles_as_compare_does(inputs: list[str]) -> None:
 
 def test_policies_lists_them_all() -> None:
     result = run("policies")
-    for name in k8slab.policy_names():
+    for name in (*k8slab.policy_names(), *k8slab.policies.gpu_policy_names()):
         assert name in result.stdout
 
 

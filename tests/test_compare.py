@@ -21,7 +21,8 @@ from k8slab.errors import InputError, Interrupted, OutputError, PluginError, Unk
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import progress
 from k8slab.experiments.compare import compare, rerun
-from k8slab.experiments.comparison import Comparison, arrival_order
+from k8slab.experiments.comparison import Comparison
+from k8slab.experiments.orders import arrival_order
 from k8slab.kernels import _compiling
 from k8slab.policies import Policy, plugins
 from k8slab.policies.preemption import DefaultPreemption
@@ -160,7 +161,7 @@ def test_pods_leave_when_as_many_more_have_come(
         warnings.simplefilter("error")
         again = rerun(tmp_path / "manifest.json", cluster, workload, progress=False)
     assert again.content_hash() == result.content_hash()
-    assert result.manifest()["order_rule"].endswith("pods leave when as many more have come as they were given")
+    assert result.manifest()["order_rule"].endswith("each pod leaves after its given number of further arrivals")
     assert "departures=departures)" in result.to_html(tmp_path / "report.html").read_text()
 
 
@@ -291,7 +292,7 @@ def test_a_manifest_holds_all_that_decides(name: str) -> None:
     [
         ("filters", {"name": "NodeResourcesFit", "strategy": "Best"}, "'Best'"),
         ("filters", {"name": "NodePorts", "port": 80}, r"NodePorts with unknown \['port'\]"),
-        ("filters", {"name": "InterPodAffinity", "hard_weight": "1"}, "'1' is no int"),
+        ("filters", {"name": "InterPodAffinity", "hard_weight": "1"}, "found a value of type str; wanted int"),
         ("scores", {"name": "BestFit", "weight": 1, "resources": {"cpu": -1}}, "BestFit: weight of 'cpu' is -1"),
     ],
 )
@@ -420,7 +421,7 @@ def test_a_policy_is_equal_to_its_twin(cluster: k8slab.Cluster, workload: k8slab
     result = compare(cluster, workload, twins, range(6), progress=False)
     assert set(result.differences()["verdict"]) == {"equal"}
     assert not result.differences()["distinguishable"].any()
-    assert result.answer().startswith("All 2 policies do alike")
+    assert result.answer().startswith("All 2 policies tie")
 
 
 def test_seeds_change_nothing_for_ties_by_row_in_the_given_order(
@@ -467,7 +468,7 @@ def test_the_answer_counts_nodes_where_all_pods_fit() -> None:
     cluster = k8slab.Cluster.synthetic(20)
     result = compare(cluster, k8slab.Workload.synthetic(100), ["least-allocated", "best-fit"], range(6), progress=False)
     assert result.headline == "nodes_used"
-    assert result.answer().startswith("Every pod found a node with every policy; best-fit uses the fewest nodes")
+    assert result.answer().startswith("Every policy places all pods; best-fit uses the fewest nodes")
     assert "fewer than least-allocated" in result.answer()
     assert result.ranked() == ["best-fit", "least-allocated"]
 
@@ -524,11 +525,17 @@ def test_save_writes_all_and_says_where_it_cannot(comparison: Comparison, tmp_pa
     [
         ({"policies": ["best-fti"]}, "unknown policy 'best-fti'; did you mean 'best-fit'"),
         ({"policies": []}, "no policies"),
-        ({"policies": ["best-fit", "best-fit"]}, "policy 'best-fit' stands twice"),
+        ({"policies": ["best-fit", "best-fit"]}, "policy 'best-fit' is listed twice"),
         ({"policies": [7]}, "neither a name nor"),
         ({"seeds": []}, "no seeds"),
         ({"seeds": 10}, r"such as range\(10\)"),
-        ({"seeds": [1, 1]}, "seed 1 stands twice"),
+        ({"seeds": [1, 1]}, "seed 1 is listed twice"),
+        ({"seeds": range(10**9)}, "1,000,000,000 seeds exceed the limit"),
+        ({"seeds": range(10**30)}, "seeds exceed the limit"),
+        ({"seeds": itertools.count()}, "seeds exceed the limit"),
+        ({"workers": 10**9}, "workers exceed the limit"),
+        ({"node_order": "largest_first"}, "did you mean 'largest-first'"),
+        ({"gpu_model": "pool"}, "pooled"),
         ({"seeds": [-1]}, "-1"),
         ({"seeds": [0.5]}, "0.5"),
         ({"order": "shufled"}, "unknown order 'shufled'; did you mean 'shuffled'"),
@@ -579,7 +586,7 @@ def test_nothing_to_place(cluster: k8slab.Cluster, workload: k8slab.Workload) ->
     with pytest.raises(InputError, match="the workload has no pods"):
         compare(cluster, workload.take(np.arange(0)), progress=False)
     nothing = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [0], "memory": [0]})
-    with pytest.raises(InputError, match="the cluster's nodes have no cpu, no memory and nothing else"):
+    with pytest.raises(InputError, match="the nodes have no allocatable resources"):
         compare(nothing, workload, "best-fit", [0], progress=False)
     assert k8slab.what_if(nothing, workload, {"a": {}}).frame["placed"].tolist() == [0]
 

@@ -161,7 +161,7 @@ def test_packing_hatches_what_is_stranded_and_greys_what_no_pod_explains() -> No
     assert [bar.get_height() for bar in foreign] == [0.0, 0.0, 1.0, 0.0]
     assert ax.get_ylabel() == "memory (GiB)"
     assert "free, stranded" in legend_texts(ax)
-    assert "no known pod's" in legend_texts(ax)
+    assert "unattributed" in legend_texts(ax)
 
 
 def test_packing_shows_few_of_many_nodes_and_refuses_what_isnt_there() -> None:
@@ -212,7 +212,7 @@ def test_distributions_of_several_placements_are_named() -> None:
     first.policy, second.policy, second.seed = SimpleNamespace(name="pack"), SimpleNamespace(name="pack"), 7
     ax = plots.utilization_distribution([first, second])
     assert legend_texts(ax) == ["pack", "pack, seed 7"]
-    assert ax.get_title(loc="left") == "How full the nodes are: memory"
+    assert ax.get_title(loc="left") == "Node utilization: memory"
     with pytest.raises(InputError, match="no placements"):
         plots.utilization_distribution([])
     with pytest.raises(UnknownName, match="did you mean 'gpu'"):
@@ -226,7 +226,7 @@ def test_allocation_curve_draws_means_and_bands() -> None:
     wanted = CURVES[CURVES["policy"] == "spread"].groupby("arrived_percent")["gpu_allocated_percent"].mean()
     np.testing.assert_allclose(spread.get_data(), [wanted.index, wanted])
     np.testing.assert_array_equal(*all_arrived.get_data())
-    assert legend_texts(ax) == ["pack", "spread", "all that arrived"]
+    assert legend_texts(ax) == ["pack", "spread", "all pods placed"]
     band = ax.collections[0].get_paths()[0].vertices
     assert band[band[:, 0] == 100.0, 1].min() == 80.0
     assert band[band[:, 0] == 100.0, 1].max() == 82.0

@@ -87,7 +87,7 @@ def test_it_says_what_was_asked_and_what_came_out(comparison: Comparison, html: 
         assert piece in text
     for policy in comparison.policies:
         assert policy.summary in text
-    for heading in ("best first", "Differences from kube-default", "Go on from here", "What was run"):
+    for heading in ("best first", "Differences from kube-default", "Continue in Python", "Inputs and settings"):
         assert heading in text
 
 
@@ -125,7 +125,7 @@ def _code(html: str) -> str:
             self.found += data if self.inside else ""
 
     parser = Code()
-    parser.feed(html[html.index("Go on from here") : html.index("What was run")])
+    parser.feed(html[html.index("Continue in Python") : html.index("Inputs and settings")])
     return parser.found
 
 
@@ -176,7 +176,7 @@ def test_openb_is_loaded_by_its_name() -> None:
     assert "cluster, workload = k8slab.datasets.openb()" in html
     assert 'k8slab.compare(cluster, workload, policies, seeds=range(1), order="given")' in _code(html)
     assert "USENIX ATC 2023" in html
-    assert "These policies count a node's GPUs as one amount" in _Page(html).text
+    assert "GPU model: devices" in _Page(html).text
 
 
 def test_many_policies_get_a_panel_each_the_fullest_first(comparison: Comparison) -> None:

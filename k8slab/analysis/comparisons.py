@@ -1,4 +1,4 @@
-"""Pictures of a comparison: policies side by side, seed by seed."""
+"""Plots of a comparison."""
 
 from __future__ import annotations
 
@@ -10,18 +10,22 @@ from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.metric_text import number
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
     from k8slab.experiments.comparison import Comparison
 
-_LOWER_IS_BETTER: Final = ("nodes_used", "imbalance_percent", "stranded_")
+_LOWER_IS_BETTER: Final = ("nodes_used", "workload_nodes", "imbalance_percent", "stranded_")
 _ALLOCATED: Final = "_allocated_percent"
-_PANELS: Final = 4  # beside each other
+_ARRIVED: Final = "arrived demand (% of allocatable)"
+_PANELS: Final = 4  # per row
 _METRICS: Final = {
     "placed": "pods placed",
     "placed_percent": "pods placed (%)",
     "nodes_used": "nodes used",
+    "workload_nodes": "workload nodes",
+    "idle_node_capacity_percent": "capacity on idle nodes (% of allocatable)",
     "imbalance_percent": "imbalance between nodes (percentage points)",
 }
 
@@ -52,17 +56,17 @@ def allocation_curve(
                            **style.marks(position, len(points)))
         ends[policy] = float(points["mean"].iloc[-1]), drawn
     handles = [drawn for _, drawn in sorted(ends.values(), key=lambda end: -end[0])]
-    if column == _tight(curves):
-        x = points.index
-        handles += ax.plot(x, x, color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)), label="all that arrived")
-    style.legend(ax, "policy, by where it ends", handles)
+    demand = _curve_column(curves, None if isinstance(comparison, pd.DataFrame) else comparison.dominant)
+    if column == demand:
+        handles += _draw_diagonal(ax, points.index, curves[column].iloc[0])
+    style.legend(ax, "policy", handles)
     ax.margins(x=0.01)
     seeds = curves["seed"].nunique()
-    note = f"Mean of {seeds} seeds; the band is from the lowest to the highest." if seeds > 1 else "One seed."
+    note = f"Mean of {seeds} seeds; bands show the range." if seeds > 1 else "One seed."
     label = style.resource_name(name)
     title = style.sentence(f"{label} allocated as pods arrive")
     y = f"{label} allocated (% of allocatable)"
-    return style.finish(ax, title, "arrived so far (% of what the cluster has)", y, note=note)
+    return style.finish(ax, title, _ARRIVED, y, note=note)
 
 
 def allocation_panels(comparison: Comparison, ax: Axes) -> None:
@@ -83,15 +87,38 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
         for other in order:
             place.plot(runs.loc[other].index, runs.loc[other]["mean"], color="#d0d0d0", linewidth=0.8)
         own = runs.loc[policy]
-        place.plot(own.index, own.index, color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)))
+        _draw_diagonal(place, own.index, curves[column].iloc[0])
         place.fill_between(own.index, own["min"], own["max"], color=style.ACCENT, alpha=0.25, lw=0)
         place.plot(own.index, own["mean"], color=style.ACCENT, linewidth=2.0)
-        style.finish(place, policy, "", "", note=f"ends at {own['mean'].iloc[-1]:.1f} %")
+        style.finish(place, policy, "", "", note=f"final: {own['mean'].iloc[-1]:.1f} %")
         place.title.set_fontsize(10)
     for place in panels.flat[len(order) :]:
         place.set_axis_off()
-    figure.supxlabel("arrived so far (% of what the cluster has)", fontsize=10, color=style.INK)
-    figure.supylabel(f"{name} allocated (% of allocatable)", fontsize=10, color=style.INK)
+    figure.supxlabel(_ARRIVED, fontsize=10, color=style.INK)
+    style.show_literally(figure.supylabel(f"{name} allocated (% of allocatable)", fontsize=10, color=style.INK))
+
+
+def _draw_diagonal(ax: Axes, arrived: pd.Index, initial: float) -> list[Any]:
+    """Draw the allocation that placing every pod would give, on top of the initial allocation."""
+    return ax.plot(arrived, arrived + initial, color=style.FAINT, lw=0.8, ls=(0, (1, 2)), label="all pods placed")
+
+
+def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
+    """Plot arrived minus allocated demand: the gap below the diagonal of `allocation_curve`."""
+    column = percent_column(comparison.dominant, "allocated")
+    lines = []
+    for position, (policy, runs) in enumerate(comparison.curves.groupby("policy", sort=False)):
+        initial = runs.groupby("seed")[column].transform("first")
+        gap = runs["arrived_percent"] - (runs[column] - initial)
+        mean = gap.groupby(runs["arrived_percent"]).mean()
+        lines += ax.plot(mean.index, mean, linewidth=1.7, label=policy, **style.line(position),
+                         **style.marks(position, len(mean)))
+    style.legend(ax, "policy", sorted(lines, key=lambda line: float(line.get_ydata()[-1])))
+    ax.margins(x=0.01)
+    state = "unscheduled" if comparison.departures is None else "unscheduled or departed"
+    label = f"{state} {style.resource_name(comparison.dominant)} demand"
+    note = "Mean over the seeds; lower is better."
+    style.finish(ax, style.sentence(label), _ARRIVED, f"{label} (% of allocatable)", note=note)
 
 
 def policy_comparison(
@@ -110,15 +137,18 @@ def policy_comparison(
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
     ax.hlines(y, rows["low"], rows["high"], color=style.ACCENT, linewidth=3.0, alpha=0.45)
     ax.plot(rows["mean"], y, "o", color=style.ACCENT, markersize=7)
-    digits = 0 if metric in ("placed", "nodes_used") else 2
+    if not isinstance(comparison, pd.DataFrame) and comparison.current is not None:
+        line = ax.axvline(comparison.current[metric], color=style.SECOND, linestyle="--", label=comparison.CURRENT)
+        ax.legend(handles=[line], loc="lower right", bbox_to_anchor=(1, 1), borderaxespad=0, frameon=False, fontsize=9)
     for height, mean in zip(y, rows["mean"], strict=True):
-        ax.annotate(f"{mean:,.{digits}f}", (1, height), (6, 0), xycoords=("axes fraction", "data"),
+        ax.annotate(number(metric, mean), (1, height), (6, 0), xycoords=("axes fraction", "data"),
                     textcoords="offset points", va="center", fontsize=9, color=style.INK, annotation_clip=False)
     ax.set_yticks(y, rows["policy"])
     ax.set_ylim(len(rows) - 0.4, -0.6)
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
-    note = f"Mean of {seeds} seeds with its 95 % interval; {_better(metric)} is better."
+    method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
+    note = f"{method}; {_better(metric)} is better."
     style.finish(ax, f"Policies by {metric_name(metric, unit=False)}", metric_name(metric), "", note=note, grid="x")
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
@@ -149,9 +179,9 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
     top = np.nanmax([found["high"].max(), found["mean"].max(), 0.1])
     ax.set(ylim=(len(policies) - 0.4, -0.6), xlim=(-0.02 * top, 1.04 * top))
     style.legend(ax, "resource")
-    x = "free but unusable for want of another resource (% of allocatable)"
-    note = "Mean over the seeds with its 95 % interval; less is better."
-    style.finish(ax, "Capacity stranded at the end", x, "", note=note, grid="both")
+    x = "stranded capacity (% of allocatable)"
+    note = "Mean over the seeds with 95 % confidence interval; lower is better."
+    style.finish(ax, "Stranded capacity", x, "", note=note, grid="both")
     style.names_on_y(ax)
     return ax
 
@@ -173,9 +203,9 @@ def metric_name(metric: str, unit: bool = True) -> str:
 
 
 def _better(metric: str) -> str:
-    if metric == "nodes_used":
-        return "fewer, if every pod is placed,"
-    return "less" if metric.startswith(_LOWER_IS_BETTER) else "more"
+    if metric in ("nodes_used", "workload_nodes"):
+        return "if all pods are placed, lower"
+    return "lower" if metric.startswith(_LOWER_IS_BETTER) else "higher"
 
 
 def _curve_column(curves: pd.DataFrame, resource: str | None) -> str:

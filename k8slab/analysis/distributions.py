@@ -34,8 +34,8 @@ def utilization_distribution(placements: Placements, resource: str | None = None
     """
     title, lines = _lines(placements, resource, utilization, "utilization")
     ax = _draw(title, lines, style.new_axes(ax))
-    return style.finish(ax, f"How full the nodes are{title[0]}", "requested (% of the node's allocatable)",
-                        "nodes at or below (%)", note=_NOTE)
+    return style.finish(ax, f"Node utilization{title[0]}", "requested (% of the node's allocatable)",
+                        "cumulative share of nodes (%)", note=_NOTE)
 
 
 def stranding_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
@@ -45,12 +45,12 @@ def stranding_distribution(placements: Placements, resource: str | None = None, 
     """
     title, lines = _lines(placements, resource, stranded, "stranded")
     ax = _draw(title, lines, style.new_axes(ax))
-    return style.finish(ax, f"What the nodes strand{title[0]}",
-                        "free but unusable for want of another resource (% of the node's allocatable)",
-                        "nodes at or below (%)", note=_NOTE)
+    return style.finish(ax, f"Stranded capacity per node{title[0]}",
+                        "stranded (% of the node's allocatable)",
+                        "cumulative share of nodes (%)", note=_NOTE)
 
 
-_NOTE = "The further left and up a line runs, the more nodes have little."
+_NOTE = "Cumulative distribution over the nodes."
 Title = tuple[str, str]  # what the plot's title ends in, and the legend's title
 
 

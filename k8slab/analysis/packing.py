@@ -75,17 +75,17 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
 
     sizes = zip(_shades(bars.limits), _size_texts(bars.limits), strict=True)
     handles = [Patch(facecolor=shade, label=text) for shade, text in sizes]
-    handles += [Patch(facecolor=_FOREIGN, label="no known pod's")] if bars.foreign.any() else []
+    handles += [Patch(facecolor=_FOREIGN, label="unattributed")] if bars.foreign.any() else []
     handles += [Patch(facecolor=_FREE, edgecolor=_EDGE, linewidth=0.7, label="free, usable"),
                 Patch(facecolor="white", edgecolor=_STRANDED, hatch="/////", linewidth=0.0, label="free, stranded")]
-    style.legend(ax, f"a pod's request ({unit})", handles)
+    style.legend(ax, f"pod request ({unit})", handles)
     top = max(bars.allocatable.max(), (bars.bottom + bars.height).max(initial=0.0))
     ax.set(xlim=(-0.8, len(place) - 0.2), ylim=(0, 1.03 * top))
     _name_nodes(ax, placement, bars.rows)
     count = len(placement.cluster)
     which = f"{count:,} nodes" if count == len(place) else f"{len(place):,} of {count:,} nodes"
-    note = f"Of the whole cluster, {bars.percent[0]:.1f} % is requested and {bars.percent[1]:.1f} % stranded."
-    title = style.sentence(f"{style.resource_name(resource)} packed on the nodes")
+    note = f"Whole cluster: {bars.percent[0]:.1f} % allocated, {bars.percent[1]:.1f} % stranded."
+    title = style.sentence(f"{style.resource_name(resource)} allocation per node")
     return style.finish(ax, title, f"{which}, fullest first", style.amount_label(resource), note=note, grid="y")
 
 
@@ -121,9 +121,9 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     ax.set_yticks(np.arange(len(names)) + 0.5, [style.resource_name(name) for name in names])
     ax.invert_yaxis()
     each = -(-len(frame) // columns)
-    columns_are = f" A column is up to {each:,} nodes." if each > 1 else ""
-    note = f"The figures at the right are the whole cluster's.{columns_are}"
-    style.finish(ax, "How full the nodes are", "nodes, fullest first", "", note=note, grid="none")
+    columns_are = f" Each column averages up to {each:,} nodes." if each > 1 else ""
+    note = f"Cluster totals are on the right.{columns_are}"
+    style.finish(ax, "Node utilization", "nodes, fullest first", "", note=note, grid="none")
     ax.spines[["left", "bottom"]].set_visible(False)
     style.whole_ticks(ax.xaxis)
     ax.tick_params(axis="y", length=0)

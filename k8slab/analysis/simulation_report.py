@@ -146,6 +146,8 @@ def _note(run: Run, against: Counterfactual | None) -> str:
         f" Each number is the mean over {pairs} pairs of runs, of the seeds {seeds}; in brackets is the 95 % interval "
         "of the mean difference within a pair."
     )
+    if against is not None and against.exact:
+        of_pairs = f" Seeds {seeds} all gave the same result, so the differences are exact."
     return "Means are over the run's time, each value by how long it lasted." + (of_pairs if pairs > 1 else "")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from rich.console import Console
-from rich.markup import escape
 from rich.table import Table
 
 
@@ -15,18 +14,25 @@ def complete_policy(incomplete: str) -> list[tuple[str, str]]:
 
 
 def policies_command() -> None:
-    """List the policies that ship with k8slab.
+    """List the built-in scheduling policies.
 
-    One of your own takes a few lines of Python: see k8slab.score_plugin and
-    the second notebook.
+    --policy also accepts a KubeSchedulerConfiguration file. To write a policy
+    in Python, see k8slab.score_plugin.
     """
     from k8slab.policies import gpu_policy_names, policy, policy_names
 
-    table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
-    table.add_column("policy", style="bold", no_wrap=True)
-    table.add_column("what it prefers")
-    table.add_column("ties go to", no_wrap=True)
-    for name in (*policy_names(), *gpu_policy_names()):
-        known = policy(name)
-        table.add_row(name, escape(known.summary), "the lowest row" if known.ties == "lowest" else "one by the seed")
-    Console().print(table)
+    groups = {
+        "General policies (compared by default)": policy_names(),
+        "\nGPU policies (fgd is compared by default if pods share GPUs)": gpu_policy_names(),
+    }
+    console = Console()
+    width = max(len(name) for names in groups.values() for name in names)
+    for title, names in groups.items():
+        table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+        table.add_column("policy", style="bold", no_wrap=True, min_width=width)
+        table.add_column("ties", no_wrap=True)
+        table.add_column("description")
+        for item in map(policy, names):
+            table.add_row(item.name, "first node" if item.ties == "lowest" else "random", item.summary)
+        console.print(title, highlight=False)
+        console.print(table)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
@@ -10,6 +9,7 @@ import typer
 
 from k8slab.cli.console import print_file, say
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
+from k8slab.cli.placement_options import GpuModelChoice, GpuModelOption, NodeOrder, NodeOrderOption, Order, OrderOption
 from k8slab.cli.policies import complete_policy
 from k8slab.errors import InputError
 from k8slab.files.csv_writer import csv_text
@@ -19,46 +19,50 @@ if TYPE_CHECKING:
     from k8slab.experiments.placement import Placement
 
 
-class Order(StrEnum):
-    """In which order pods arrive."""
-
-    shuffled = "shuffled"
-    given = "given"
-
-
 def schedule_command(
     cluster: ClusterFile = None,
     workload: WorkloadFile = None,
     policy: Annotated[
-        str, typer.Option("--policy", "-p", metavar="NAME", autocompletion=complete_policy, help="The policy.")
+        str,
+        typer.Option(
+            "--policy", "-p", metavar="NAME", autocompletion=complete_policy,
+            help="A name from `k8slab policies`, or a KubeSchedulerConfiguration file.",
+        ),
     ] = "kube-default",
-    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Shuffles arrivals, breaks random ties.")] = 0,
-    order: Annotated[Order, typer.Option("--order", help="How pods arrive: as given, or shuffled by the seed.")] = (
-        Order.given
-    ),
+    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed for shuffling and random ties.")] = 0,
+    order: OrderOption = Order.given,
+    node_order: NodeOrderOption = NodeOrder.given,
+    gpu_model: GpuModelOption = GpuModelChoice.devices,
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", metavar="FILE", help="Where the CSV goes. Default: stdout.")
+        Path | None, typer.Option("--out", "-o", metavar="FILE", help="Output file. Default: stdout.")
     ] = None,
 ) -> None:
-    """Place the pods with one policy, and write where each one went as CSV.
+    """Place the pods with one policy, and write the placement as CSV.
 
-    A row a pod, in the workload's order: pod, node (empty where none fitted),
-    node_row, arrival, and what it requests.
+    The output has one row per pod: pod, node (empty if unschedulable),
+    node_row, arrival and the pod's requests. If a dump has no pending pods,
+    its movable running pods are placed again, and the column current_node
+    shows where they run now.
 
     [bold]Examples[/bold]
 
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.comparison import arrival_order
+    from k8slab.experiments.orders import arrival_order
     from k8slab.experiments.placement import schedule
 
     nodes, pods, _ = load_inputs(cluster, workload)
     if out is not None:
         check_output_file(out)
     arrivals = arrival_order(len(pods), seed) if order is Order.shuffled else None
-    placement = schedule(nodes, pods, policy, seed=seed, order=arrivals)
-    text = csv_text(placement.to_frame())
+    placement = schedule(
+        nodes, pods, policy, seed=seed, order=arrivals, node_order=node_order.value, gpu_model=gpu_model.value
+    )
+    frame = placement.to_frame()
+    if pods.current_nodes is not None:
+        frame["current_node"] = pods.current_nodes.to_array()
+    text = csv_text(frame)
     if out is None:
         print_file(text)
     else:
@@ -69,8 +73,8 @@ def schedule_command(
 
 
 def fits_nowhere(placement: Placement) -> NoReturn:
-    """A result, which stands; but a command that placed nothing did not do what it was asked for."""
-    why = placement.unschedulable().iloc[0]
+    """Fail a command that placed no pod, with the most common reason. Its output files are kept."""
+    why = placement.unschedulable(limit=1).iloc[0]
     raise InputError(
         f"none of the {len(placement):,} pods found a node; the first request that failed, of {why['first_pod']}: "
         f"{why['message']}"

@@ -1,4 +1,4 @@
-"""The sentences that say what came out of a comparison, and no more than the numbers do."""
+"""The summary sentences of a comparison."""
 
 from __future__ import annotations
 
@@ -6,97 +6,136 @@ from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
+from k8slab.analysis.style import resource_name
+from k8slab.experiments.placement_metrics import NODE_COUNTS
 from k8slab.experiments.statistics import behind_best, seeds_needed
-from k8slab.units import joined
+from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.comparison import Comparison
 
-_WHY: Final = "k8slab.schedule(cluster, workload).unschedulable() says why."
+_REASONS_HINT: Final = "k8slab.schedule(cluster, workload).unschedulable() lists the reasons."
 
 
 def answer(comparison: Comparison) -> str:
-    """Which policy did best on the headline metric, who can't be told from it, and how far the baseline is."""
-    frame = comparison.frame
-    pods = len(comparison.workload)
-    if (frame["placed"] == 0).all():
-        return f"No policy placed any of the {pods:,} pods: no node takes any of them. {_WHY}"
-    summary = comparison.summary()
-    means = summary[summary["metric"] == comparison.headline].set_index("policy")
-    best = str(means["mean"].idxmin() if comparison.headline == "nodes_used" else means["mean"].idxmax())
-    if len(means) == 1:
-        return f"{_lead(comparison, best, means)}."
-    gaps = comparison.differences(baseline=best)
-    gaps = gaps[gaps["metric"] == comparison.headline].set_index("policy")
+    """Name the best policy, the policies that tie with it, and its distance from the baseline."""
+    if (comparison.frame["placed"] == 0).all():
+        return f"No policy placed any of the {counted(len(comparison.workload), 'pod')}. {_REASONS_HINT}"
+    best = comparison.ranked()[0]
+    sentences = [*_ranking(comparison, best), _current(comparison), _unschedulable(comparison, best)]
+    return " ".join(filter(None, sentences))
+
+
+def _ranking(comparison: Comparison, best: str) -> list[str]:
+    if len(comparison.ranked()) == 1:
+        return [f"{_result(comparison, best)}."]
+    gaps = comparison.differences(best, comparison.headline).set_index("policy")
     if len(gaps) == 0:
-        return f"{_lead(comparison, best, means)} so far; no seed has been run with every policy yet."
-    if (gaps["verdict"] == "equal").all():
-        return _alike(comparison, means, best)
+        return [f"{_lead(comparison, best)} so far; no seed has been run with every policy yet."]
+    excluded = _placing_fewer(comparison, best)
+    if (gaps["verdict"] == "equal").all() and not excluded:
+        return [f"All {len(gaps) + 1} policies tie: {_result(comparison, best, subject='each')}."]
+    tested = gaps["p_value"].notna()
     if (gaps["verdict"] == "too few seeds").any():
         seeds = comparison.paired_seeds
         few = "one seed is" if seeds == 1 else f"{seeds} seeds are"
-        need = f"{len(means)} policies need at least {seeds_needed(len(means) - 1)}"
-        return f"{_lead(comparison, best, means)}, but {few} too few to tell the policies apart: {need}."
-    wide = comparison.frame.pivot_table(comparison.headline, "seed", "policy").dropna()
-    behind = behind_best(wide.to_numpy(float).T, wide.columns.get_loc(best))
-    # Nobody had named the best one before: it has to lead by more than the luckiest of so many would.
-    gaps["distinguishable"] &= pd.Series(behind, index=wide.columns)
-    tied = [str(name) for name in gaps.index[~gaps["distinguishable"]]]
-    ties = f"; {joined(tied)} {'is' if len(tied) == 1 else 'are'} not distinguishable from it" if tied else ""
-    more = f"{_against_baseline(comparison, best, gaps)}{_most_pods(comparison, best)}"
-    return f"{_lead(comparison, best, means)}{ties}.{more}"
+        needed = f"{len(gaps) + 1} policies need at least {seeds_needed(int(tested.sum()))}"
+        return [f"{_lead(comparison, best)}, but {few} too few to tell the policies apart: {needed}."]
+    # The winner was selected on these same seeds, so it must lead by more than the luckiest of equal policies would.
+    names = [best, *gaps.index[tested]]
+    wide = comparison.frame.pivot_table(comparison.headline, "seed", "policy").dropna()[names]
+    gaps.loc[tested, "distinguishable"] &= behind_best(wide.to_numpy(float).T, 0)[1:]
+    gaps = gaps.drop(index=excluded)
+    return [
+        f"{_lead(comparison, best)}{_ties(gaps)}.",
+        _against_baseline(comparison, gaps),
+        _most_pods(comparison, best),
+        "" if tested.any() else "The seed has no effect on these runs, so the differences are exact.",
+    ]
 
 
-def _lead(comparison: Comparison, best: str, means: pd.DataFrame) -> str:
-    value = _value(comparison, means, best)
-    if comparison.headline == "nodes_used":
-        return f"Every pod found a node with every policy; {best} uses the fewest nodes, {value}"
-    return f"{best} allocates the most {_name(comparison)}, {value} of the cluster's"
+def _lead(comparison: Comparison, best: str) -> str:
+    value = _value(comparison, best)
+    if comparison.headline not in NODE_COUNTS:
+        return f"{best} allocates the most {resource_name(comparison.dominant)}, {value}"
+    lead = f"{best} uses the fewest nodes, {value}"
+    if (comparison.frame["placed"] == comparison.frame["pods"]).all():
+        return f"Every policy places all pods; {lead}"
+    return f"Among the policies that place the most pods, {lead}" if _placing_fewer(comparison, best) else lead
 
 
-def _name(comparison: Comparison) -> str:
-    from k8slab.analysis.style import resource_name
-
-    return resource_name(comparison.dominant)
-
-
-def _alike(comparison: Comparison, means: pd.DataFrame, policy: str) -> str:
-    value = _value(comparison, means, policy)
-    if comparison.headline == "nodes_used":
-        return f"All {len(means)} policies do alike: every pod finds a node, and {value} nodes are used."
-    placed = comparison.frame["placed"].mean()
-    pods = f"{placed:,.0f} of {len(comparison.workload):,} pods"
-    return f"All {len(means)} policies do alike: they allocate {value} of the cluster's {_name(comparison)}, to {pods}."
+def _result(comparison: Comparison, policy: str, subject: str = "") -> str:
+    pods = f"{_count(_placed(comparison)[policy])} of {counted(len(comparison.workload), 'pod')}"
+    metric = "nodes used" if comparison.headline in NODE_COUNTS else f"{resource_name(comparison.dominant)} allocated"
+    return f"{subject or policy} places {pods}; {metric}: {_value(comparison, policy)}"
 
 
-def _value(comparison: Comparison, means: pd.DataFrame, policy: str) -> str:
-    row = means.loc[policy]
-    digits, unit = (1, "") if comparison.headline == "nodes_used" else (2, " %")
-    interval = ""
-    if row["high"] > row["low"]:
-        interval = f" (95 % interval {row['low']:,.{digits}f} to {row['high']:,.{digits}f})"
-    return f"{row['mean']:,.{digits}f}{unit}{interval}"
+def _value(comparison: Comparison, policy: str) -> str:
+    row = comparison.summary(comparison.headline).set_index("policy").loc[policy]
+    counts_nodes = comparison.headline in NODE_COUNTS
+    mean, low, high = (_count(row[key]) if counts_nodes else f"{row[key]:.2f}" for key in ("mean", "low", "high"))
+    unit = f"of {len(comparison.cluster):,}" if counts_nodes else "% of capacity"
+    return f"{mean} {unit}" + (f" (95 % CI {low} to {high})" if row["high"] > row["low"] else "")
 
 
-def _against_baseline(comparison: Comparison, best: str, gaps: pd.DataFrame) -> str:
-    base = comparison.baseline
-    if base == best or not gaps.loc[base, "distinguishable"]:
+def _count(mean: float) -> str:
+    return f"{mean:,.1f}".removesuffix(".0")
+
+
+def _placed(comparison: Comparison) -> pd.Series:
+    return comparison.summary("placed").set_index("policy")["mean"]
+
+
+def _placing_fewer(comparison: Comparison, best: str) -> list[str]:
+    """The policies whose node count is not comparable with the winner's, because they place fewer pods."""
+    placed = _placed(comparison)
+    return list(placed.index[placed < placed[best]]) if comparison.headline in NODE_COUNTS else []
+
+
+def _ties(gaps: pd.DataFrame) -> str:
+    equal = gaps["verdict"] == "equal"
+    groups = {"tied with it": equal, "not distinguishable from it": ~equal & ~gaps["distinguishable"]}
+    return "".join(
+        f"; {joined(list(gaps.index[rows]))} {'is' if rows.sum() == 1 else 'are'} {relation}"
+        for relation, rows in groups.items()
+        if rows.any()
+    )
+
+
+def _against_baseline(comparison: Comparison, gaps: pd.DataFrame) -> str:
+    baseline = comparison.baseline
+    if baseline not in gaps.index or not gaps.loc[baseline, "distinguishable"]:
         return ""
-    gap = abs(float(gaps.loc[base, "difference"]))
-    if comparison.headline == "nodes_used":
-        return f" That is {gap:,.1f} fewer than {base}."
-    return f" That is {gap:.2f} percentage points more than {base}."
+    gap = abs(float(gaps.loc[baseline, "difference"]))
+    if comparison.headline in NODE_COUNTS:
+        return f"That is {_count(gap)} fewer than {baseline}."
+    return f"That is {gap:.2f} percentage points more than {baseline}."
 
 
 def _most_pods(comparison: Comparison, best: str) -> str:
-    """Allocating most and placing most pods are two things; who is better at the second is said too."""
-    placed = comparison.summary("placed").set_index("policy")["mean"]
+    """Name the policy that places the most pods, if it is not the one that allocates the most."""
+    placed = _placed(comparison)
     most = str(placed.idxmax())
-    if comparison.headline == "nodes_used" or most == best:
+    if placed[most] == placed[best]:
         return ""
-    gaps = comparison.differences(baseline=best)
-    row = gaps[(gaps["metric"] == "placed") & (gaps["policy"] == most)].iloc[0]
-    if not row["distinguishable"]:
+    if not comparison.differences(best, "placed").set_index("policy").loc[most, "distinguishable"]:
         return ""
     count = f"{placed[most]:,.0f} of {len(comparison.workload):,}"
-    return f" {most} places the most pods, {count}; {best} {placed[best]:,.0f}."
+    return f"{most} places the most pods, {count}; {best} places {placed[best]:,.0f}."
+
+
+def _current(comparison: Comparison) -> str:
+    if comparison.current is None:
+        return ""
+    return f"The current placement uses {counted(int(comparison.current[comparison.headline]), 'node')}."
+
+
+def _unschedulable(comparison: Comparison, best: str) -> str:
+    """Warn if a node count was reached without placing every pod."""
+    if comparison.headline not in NODE_COUNTS:
+        return ""
+    missing = len(comparison.workload) - _placed(comparison)[best]
+    if missing:
+        return f"Unschedulable pods with {best}: {missing:,.6g} of {len(comparison.workload):,} on average."
+    fewer = _placing_fewer(comparison, best)
+    return f"Some pods are unschedulable with {joined(fewer)}." if fewer else ""

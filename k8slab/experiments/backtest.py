@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -15,6 +16,7 @@ from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.resettling import resettled
+from k8slab.experiments.seeds import checked_seeds
 from k8slab.experiments.side_by_side import side_by_side
 from k8slab.experiments.simulation import Simulation
 from k8slab.experiments.simulation_run import Run
@@ -59,7 +61,8 @@ def backtest(
     autoscalers : name -> an autoscaler, or several that work together; a list takes their own names. One of nodes
                   stands in place of the run's; all others work beside the run's, so that {"as it is": [], "sized":
                   VerticalAutoscaler("web")} tells what right-sizing saves
-    seeds       : arrivals, lifetimes, boot times and refusals are functions of the seed, the same for all
+    seeds       : arrivals, lifetimes, boot times and refusals are functions of the seed, the same for all. The
+                  default 3 give estimates only: a significant difference needs 6 or more (`Backtest.seeds_needed`)
     slo         : a pod that waits longer for a node has missed it
     workers     : processes; one a core if not given, once it has lasted some seconds. The result is the same
 
@@ -76,9 +79,7 @@ def backtest(
     span = run.until_ns / SECOND_NS if until is None and isinstance(run, Run) else until
     until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
     variants = _named(autoscalers)
-    chosen = list(seeds)
-    if not chosen:
-        raise InputError("no seeds; wanted at least one")
+    chosen = checked_seeds(seeds)
     setups = {name: _setup(simulation, name, given) for name, given in variants.items()}
     tasks = [(name, seed) for seed in chosen for name in setups]
 
@@ -136,19 +137,22 @@ class Backtest:
     def differences(self, baseline: str | None = None) -> pd.DataFrame:
         """One row another autoscaler and metric: its difference from the baseline, paired by seed, and a verdict.
 
-        UnknownName for a baseline that wasn't run.
+        If all seeds gave the same result for both autoscalers, the difference is exact, and `low`, `high` and
+        `p_value` are NaN. Raises UnknownName if the baseline was not run.
         """
         base = self.names[0] if baseline is None else baseline
         if base not in self.names:
             raise UnknownName("autoscaler", base, self.names, "In this backtest.")
         others = [name for name in self.names if name != base]
+        exact = [self._is_exact(name, base) for name in others]
         rows: list[tuple[Any, ...]] = []
         for metric in METRICS if others else ():
             wide = self.frame.pivot_table(index="seed", columns="autoscaler", values=metric)
             wide = wide.reindex(columns=list(self.names)).dropna()
             if wide.empty:
                 continue
-            found = statistics.paired_differences(wide[others].to_numpy(float).T, wide[base].to_numpy(float))
+            values = wide[others].to_numpy(float).T
+            found = statistics.paired_differences(values, wide[base].to_numpy(float), exact=exact)
             rows += [
                 (name, base, metric, one.interval.mean, one.interval.low, one.interval.high, one.p_value,
                  one.distinguishable, one.verdict)
@@ -157,6 +161,16 @@ class Backtest:
         columns = ["autoscaler", "baseline", "metric", "difference", "low", "high", "p_value", "distinguishable",
                    "verdict"]  # fmt: skip
         return pd.DataFrame(rows, columns=columns)
+
+    @property
+    def seeds_needed(self) -> int:
+        """The fewest seeds with which a difference from the baseline can be significant; 1 if all are exact."""
+        return statistics.seeds_needed(sum(not self._is_exact(name, self.names[0]) for name in self.names[1:]))
+
+    def _is_exact(self, *names: str) -> bool:
+        """Whether each of these autoscalers gave the same result with every seed."""
+        frame = self.frame
+        return all(statistics.identical_runs(frame.loc[frame["autoscaler"] == name, list(METRICS)]) for name in names)
 
     def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
         """The autoscalers that none beats in both metrics at once, less being better, by their means.
@@ -180,7 +194,21 @@ class Backtest:
         return BacktestPlots(self)
 
     def answer(self) -> str:
-        """What came out, in a sentence or two."""
+        """Summarize cost and wait time, and say whether there are enough seeds to test the differences."""
+        return self._cost_and_wait() + self._seed_note()
+
+    def _seed_note(self) -> str:
+        seeds, needed = self.frame["seed"].nunique(), self.seeds_needed
+        if seeds < needed:
+            return (
+                f" Too few seeds: with {seeds}, no difference can be statistically significant. "
+                f"At least {needed} seeds are needed: pass seeds=range({needed})."
+            )
+        if len(self.names) > 1 and self._is_exact(*self.names):
+            return " All seeds gave the same result, so the differences are exact."
+        return ""
+
+    def _cost_and_wait(self) -> str:
         means = self.frame.groupby("autoscaler", sort=False)[["cost", "pending_p95", "pods_never_placed"]].mean()
         cost, waits = means["cost"], means["pending_p95"]
         cheap, quick = _least(cost), _least(waits)
@@ -208,12 +236,14 @@ class Backtest:
         return told + "".join(left)
 
     def __repr__(self) -> str:
-        return f"<Backtest of {', '.join(self.names)}: {counted(self.frame['seed'].nunique(), 'seed')}>"
+        seeds, needed = self.frame["seed"].nunique(), self.seeds_needed
+        note = f", {needed} needed for significance" if seeds < needed else ""
+        return f"<Backtest of {', '.join(self.names)}: {counted(seeds, 'seed')}{note}>"
 
     def _repr_html_(self) -> str:
         wide = self.summary().pivot_table(index="metric", columns="autoscaler", values="mean")
         wide = wide.reindex(index=list(METRICS), columns=list(self.names))
-        return f"<p>{self.answer()}</p>{wide.to_html(float_format=lambda value: f'{value:,.2f}')}"
+        return f"<p>{escape(self.answer())}</p>{wide.to_html(float_format=lambda value: f'{value:,.2f}')}"
 
 
 class BacktestPlots:

@@ -1,4 +1,4 @@
-"""The result of a comparison: what every policy did with every seed, and what that tells."""
+"""The result of a comparison: the metrics of all runs, and statistics over them."""
 
 from __future__ import annotations
 
@@ -6,36 +6,36 @@ import functools
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from html import escape
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import numpy as np
-import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column
 from k8slab.domain.columns import Ints
+from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
+from k8slab.experiments.current_placement import CURRENT, current_placement
+from k8slab.experiments.node_order_sensitivity import measure_sensitivity
+from k8slab.experiments.orders import ORDER_RULES, arrival_order, reorder_departures
 from k8slab.experiments.placement import Placement, schedule
+from k8slab.experiments.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder, write_text
+from k8slab.policies.feasibility import GpuModel
+from k8slab.policies.plugins import GpuDevices
 
 if TYPE_CHECKING:
     from k8slab.analysis.plots import ComparisonPlots
     from k8slab.datasets import Cluster, Workload
     from k8slab.policies import Policy
 
-ORDER_RULES: Final = {
-    "shuffled": "pods arrive in an order drawn from the seed, the same for every policy; the seed also breaks ties "
-    "where a policy breaks them at random",
-    "given": "pods arrive in the workload's order, whatever the seed; the seed breaks ties where a policy breaks "
-    "them at random",
-}
-_LEAVING: Final = "; pods leave when as many more have come as they were given"
+_LEAVING: Final = "; each pod leaves after its given number of further arrivals"
 _SUMMARY: Final = ("policy", "metric", "mean", "low", "high", "seeds")
 _DIFFERENCES: Final = (
     "policy", "baseline", "metric", "difference", "low", "high", "p_value", "distinguishable", "verdict"
@@ -44,16 +44,27 @@ _DIFFERENCES: Final = (
 
 @dataclass(frozen=True, eq=False)
 class Comparison:
-    """Policies side by side on the same pods in the same order, seed by seed.
+    """The result of `compare`.
 
-    frame   : one row a policy and seed, in that order; see k8slab.analysis.frames
-    curves  : one row a policy, seed and point: what was allocated by the time that so much had arrived
-    timings : the seconds that each run took, which no two runs share; the rest is a function of the inputs
-    departures : int64[P]  when pods leave, had they come in the workload's order; see compare(). None if all stay
+    After an interruption it holds the finished runs, and statistics use the seeds that all policies completed.
 
-    After an interruption it holds the runs that had finished. What is said of policies then
-    rests on the seeds that every policy has seen.
+    Attributes
+    ----------
+    cluster, workload, policies, seeds, order, departures, baseline, node_order, gpu_model
+        The arguments of `compare`.
+    dominant : str
+        The resource with the highest ratio of workload requests to cluster capacity.
+    frame : DataFrame
+        One row per policy and seed. `k8slab.analysis.FRAMES` describes the columns.
+    curves : DataFrame
+        Allocation against arrived demand, per policy and seed.
+    timings : DataFrame
+        The duration of each run, which is the only part that is not reproducible.
+    current : mapping of str to float, or None
+        The metrics of the current placement, if the workload consists of the running pods of a dump.
     """
+
+    CURRENT: ClassVar[str] = CURRENT
 
     cluster: Cluster
     workload: Workload
@@ -66,8 +77,12 @@ class Comparison:
     frame: pd.DataFrame
     curves: pd.DataFrame
     timings: pd.DataFrame
+    # These defaults also apply to pickles that predate the fields.
+    node_order: str = "given"
+    gpu_model: GpuModel = "pooled"
+    current: Mapping[str, float] | None = None
 
-    # --- what it tells
+    # --- statistics
 
     @property
     def metrics(self) -> list[str]:
@@ -77,53 +92,118 @@ class Comparison:
 
     @property
     def headline(self) -> str:
-        """The metric that ranks policies: how much of the tightest resource they allocate.
+        """The metric that ranks the policies: the allocation of the dominant resource.
 
-        Where every pod found a node, that is the same for all, and it is the number of nodes used.
+        If all pods fit or already run in the cluster, it is the number of nodes used. Nodes with only DaemonSet
+        and static pods do not count.
         """
-        if (self.frame["placed"] == self.frame["pods"]).all():
-            return "nodes_used"
+        if self.current is not None or (self.frame["placed"] == self.frame["pods"]).all():
+            return self._node_metric
         return percent_column(self.dominant, "allocated")
 
     @property
+    def notices(self) -> tuple[Notice, ...]:
+        """The parts of the input that were skipped, changed or are not modeled."""
+        return tuple(dict.fromkeys(self.cluster.notices + self.workload.notices))
+
+    @functools.cached_property
+    def seed_independent(self) -> tuple[str, ...]:
+        """The policies whose result does not depend on the seed. Differences between them are exact."""
+        return tuple(policy.name for policy in self.policies if self._is_seed_independent(policy))
+
+    def _is_seed_independent(self, policy: Policy) -> bool:
+        runs = self.frame.loc[self.frame["policy"] == policy.name, self.metrics].to_numpy(float)
+        random_gpus = any(isinstance(item, GpuDevices) and item.choice == "random" for item in policy.filters)
+        uses_seed = "shuffled" in (self.order, self.node_order) or policy.ties == "random" or random_gpus
+        # A few randomized runs can agree by chance.
+        if len(runs) < (statistics.seeds_needed(1) if uses_seed else 1):
+            return False
+        curves = self.curves[self.curves["policy"] == policy.name].drop(columns=["policy", "seed"]).to_numpy(float)
+        by_seed = curves.reshape(-1, CURVE_POINTS * curves.shape[1])
+        return len(runs) == 1 or (statistics.identical_runs(runs) and statistics.identical_runs(by_seed))
+
+    @property
     def paired_seeds(self) -> int:
-        """How many seeds every policy has seen: what differences rest on."""
+        """The number of seeds that all policies completed."""
         return len(self._paired["placed"])
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
-        """Each policy's mean of each metric (or of this one) over the seeds, with its 95 % bootstrap interval.
+        """Return each policy's mean over the seeds, with a 95 % bootstrap confidence interval.
 
-        Tidy: one row a policy and metric; columns policy, metric, mean, low, high, seeds.
-        UnknownName if the metric is none of `metrics`.
+        Parameters
+        ----------
+        metric : str, optional
+            One of `metrics`; by default all.
+
+        Returns
+        -------
+        DataFrame
+            One row per policy and metric, with the columns policy, metric, mean, low, high and seeds.
         """
         asked = self._asked(metric)
         return self._summary[self._summary["metric"].isin(asked)].reset_index(drop=True)
 
     def differences(self, baseline: str | None = None, metric: str | None = None) -> pd.DataFrame:
-        """How each policy differs from the baseline, seed by seed: interval, test, verdict.
+        """Return each policy's difference from a baseline, paired by seed.
 
-        Tidy: one row a policy but the baseline, and metric (or this one). `verdict` says "not distinguishable"
-        where the interval holds 0 or the test disagrees; k8slab.experiments.statistics tells how.
-        UnknownName if the baseline is no policy of this comparison, or the metric none of `metrics`.
+        Parameters
+        ----------
+        baseline : str, optional
+            A compared policy, or "current placement" if `current` is set. By default the comparison's baseline.
+        metric : str, optional
+            One of `metrics`; by default all.
+
+        Returns
+        -------
+        DataFrame
+            One row per policy and metric, with the mean difference, its confidence interval, a p-value and a
+            verdict. If the seed affects neither side, the difference is exact, and `low`, `high` and `p_value`
+            are NaN. `k8slab.experiments.statistics` describes the method.
         """
         name = self.baseline if baseline is None else baseline
-        if name not in self._names:
-            raise UnknownName("policy", name, self._names, "in this comparison")
+        current = self._current_if_named(name)
         others = [other for other in self._names if other != name]
+        fixed_baseline = current is not None or name in self.seed_independent
+        exact = [fixed_baseline and other in self.seed_independent for other in others]
         rows: list[tuple[Any, ...]] = []
         for each in self._asked(metric) if others else ():
             wide = self._paired[each]
             if len(wide) == 0:
                 continue
-            found = statistics.paired_differences(wide[others].to_numpy(float).T, wide[name].to_numpy(float))
+            reference = wide[name].to_numpy(float) if current is None else np.full(len(wide), float(current[each]))
+            found = statistics.paired_differences(wide[others].to_numpy(float).T, reference, exact=exact)
             rows += [
                 (other, name, each, *_rounded(one.interval), round(one.p_value, 6), one.distinguishable, one.verdict)
                 for other, one in zip(others, found, strict=True)
             ]
         return pd.DataFrame(rows, columns=list(_DIFFERENCES))
 
+    def node_order_sensitivity(self, *, workers: int | None = None, progress: bool = True) -> pd.DataFrame:
+        """Measure how much the headline metric depends on the order of the nodes.
+
+        Each policy that uses the node order runs again with its first seed and the nodes sorted by size, in both
+        directions. The result is cached.
+
+        Parameters
+        ----------
+        workers : int, optional
+            The number of parallel runs; by default one per core.
+        progress : bool, default True
+            Whether to show a progress bar.
+
+        Returns
+        -------
+        DataFrame
+            One row per policy, best first. `sensitive` is True if the metric varies more over the node orders
+            than over the seeds.
+        """
+        cache = vars(self)
+        if "_sensitivity" not in cache:
+            cache["_sensitivity"] = measure_sensitivity(self, workers, progress)
+        return cache["_sensitivity"].copy()
+
     def answer(self) -> str:
-        """What came out, in one or two sentences."""
+        """Summarize the result in a few sentences."""
         from k8slab.experiments.answer import answer
 
         return answer(self)
@@ -135,21 +215,38 @@ class Comparison:
 
         return ComparisonPlots(self)
 
-    # --- going on from it
+    # --- single runs and output
 
     def placement(self, policy: str, seed: int) -> Placement:
-        """One of the runs, made again: where every pod went. UnknownName if it is none of them."""
-        if policy not in self._names:
-            raise UnknownName("policy", policy, self._names, "in this comparison")
+        """Repeat one run and return its placement.
+
+        Parameters
+        ----------
+        policy : str
+            A compared policy, or "current placement" if `current` is set.
+        seed : int
+            One of `seeds`.
+
+        Returns
+        -------
+        Placement
+            The node of every pod. Its cluster lists the nodes in the order that the run used.
+        """
+        if self._current_if_named(policy) is not None:
+            current = current_placement(self.cluster, self.workload)
+            assert current is not None, "the metrics in `current` were measured on it"
+            return current
         if seed not in self.seeds:
             raise UnknownName("seed", seed, map(str, self.seeds), "in this comparison")
         chosen = self.policies[self._names.index(policy)]
         order = arrival_order(len(self.workload), seed) if self.order == "shuffled" else None
-        leave = staying_as_long(self.departures, order)
-        return schedule(self.cluster, self.workload, chosen, seed=seed, order=order, departures=leave)
+        return schedule(
+            self.cluster, self.workload, chosen, seed=seed, order=order, node_order=self.node_order,
+            departures=reorder_departures(self.departures, order), gpu_model=self.gpu_model,
+        )  # fmt: skip
 
     def manifest(self) -> dict[str, Any]:
-        """All that it takes to make this result again with `rerun`, as plain data for JSON."""
+        """Return the settings and hashes that `rerun` needs, as JSON-compatible data."""
         return {
             "kind": "comparison",
             "versions": manifests.versions(),
@@ -159,14 +256,18 @@ class Comparison:
             "order": self.order,
             "order_rule": ORDER_RULES[self.order] + (_LEAVING if self.departures is not None else ""),
             **({} if self.departures is None else {"departures": self.departures.tolist()}),
+            "node_order": self.node_order,
+            "gpu_model": self.gpu_model,
             "baseline": self.baseline,
+            "notices": [asdict(notice) for notice in self.notices],
             "result": {"sha256": self.content_hash(), "runs": len(self.frame)},
         }
 
     def content_hash(self) -> str:
         """SHA-256 of the frame and curves: the same run gives the same hash."""
         digest = hashlib.sha256()
-        for frame in (self.frame, self.curves):
+        # The hashes in stored manifests do not cover the consolidation metrics.
+        for frame in (self.frame.drop(columns=list(CONSOLIDATION_METRICS), errors="ignore"), self.curves):
             digest.update(frame.to_csv(index=False, lineterminator="\n").encode())
         return digest.hexdigest()
 
@@ -180,11 +281,13 @@ class Comparison:
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
         """Add the files of `save` to `output`, an open OutputFolder, and return their paths."""
+        baselines = [self.baseline] if self.current is None else [self.baseline, CURRENT]
+        differences = [row for name in baselines for row in self.differences(name).itertuples(index=False)]
         texts = {
             "runs.csv": csv_text(self.frame),
             "curves.csv": csv_text(self.curves),
             "summary.csv": csv_text(self._summary),
-            "differences.csv": csv_text(self.differences()),
+            "differences.csv": csv_text(pd.DataFrame(differences, columns=list(_DIFFERENCES))),
             "manifest.json": json.dumps(self.manifest(), indent=2) + "\n",
         }
         return [output.write_text(name, text) for name, text in texts.items()]
@@ -212,24 +315,40 @@ class Comparison:
         )
 
     def ranked(self) -> list[str]:
-        """The policies by their mean of the headline metric, best first."""
-        means = self._summary[self._summary["metric"] == self.headline].set_index("policy")["mean"]
-        return [str(name) for name in means.sort_values(ascending=self.headline == "nodes_used", kind="stable").index]
+        """Return the policy names, best first by the mean of the headline metric.
+
+        Equal allocations are ranked by node count. If the headline metric is a node count, the number of placed
+        pods takes precedence, because a policy could otherwise win by leaving pods unscheduled.
+        """
+        means = self._summary.pivot_table("mean", "policy", "metric", sort=False)
+        first = "placed" if self.headline in NODE_COUNTS else self.headline
+        return [str(name) for name in means.sort_values([first, self._node_metric], ascending=[False, True]).index]
 
     def table(self) -> pd.DataFrame:
-        """The summary for people: a row a policy, best first; means with their intervals as text."""
-        from k8slab.analysis.report import cell_text, label_of, shown_metrics
+        """Return the main metrics as text: one row per policy, best first, with means and confidence intervals."""
+        from k8slab.analysis.metric_text import cell_text, label_of, shown_metrics
 
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
         columns = {label_of(metric): [texts[name, metric] for name in self.ranked()] for metric in shown_metrics(self)}
         return pd.DataFrame({"policy": self.ranked(), **columns})
+
+    @property
+    def _node_metric(self) -> str:
+        return "workload_nodes" if set(CONSOLIDATION_METRICS) <= set(self.frame) else "nodes_used"
+
+    def _current_if_named(self, name: str) -> Mapping[str, float] | None:
+        """Return `current` for its name and None for a policy's name. Raises UnknownName for any other."""
+        known = self._names if self.current is None else [*self._names, CURRENT]
+        if name not in known:
+            raise UnknownName("policy", name, known, "in this comparison")
+        return None if name in self._names else self.current
 
     def _asked(self, metric: str | None) -> list[str]:
         if metric is not None and metric not in self.metrics:
             raise UnknownName("metric", metric, self.metrics)
         return self.metrics if metric is None else [metric]
 
-    # --- kept once computed
+    # --- cached values
 
     @property
     def _names(self) -> list[str]:
@@ -252,33 +371,6 @@ class Comparison:
                 found = statistics.bootstrap_mean(runs[metric].to_numpy(float))
                 rows.append((policy, metric, *_rounded(found), len(runs)))
         return pd.DataFrame(rows, columns=list(_SUMMARY))
-
-
-def arrival_order(pods: int, seed: int) -> npt.NDArray[np.int64]:
-    """int64[P]: the order in which pods arrive with this seed, as rows of the workload.
-
-    Every order is equally likely. Drawn by sorting raw PCG64 words, whose stream numpy keeps
-    the same across versions; Generator.permutation may change.
-    """
-    words = np.random.PCG64(np.random.SeedSequence(seed)).random_raw(pods)
-    return np.argsort(words, kind="stable").astype(np.int64)
-
-
-def staying_as_long(departures: Ints | None, order: Ints | None) -> Ints | None:
-    """int64[P]: when pods leave that come in another order than the workload's, and stay for as many more arrivals.
-
-    departures : int64[P]  by the workload's row, had each arrived by its number there; -1 for those that stay
-    order      : int64[P]  the rows in the order they arrive
-
-    >>> staying_as_long(np.array([1, -1, 3, -1]), np.array([2, 1, 3, 0])).tolist()
-    [-1, -1, 1, -1]
-    """
-    if departures is None or order is None:
-        return departures
-    arrival = np.empty_like(order)
-    arrival[order] = np.arange(len(order))
-    leave = arrival + departures - np.arange(len(order))
-    return np.where((departures >= 0) & (leave < len(order)), leave, -1)
 
 
 def _rounded(interval: statistics.Interval) -> tuple[float, float, float]:

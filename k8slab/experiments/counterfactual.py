@@ -12,6 +12,7 @@ import numpy as np
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.side_by_side import side_by_side
+from k8slab.experiments.statistics import Floats, identical_runs, paired_differences
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import write_text
 from k8slab.limits import SEEDS
@@ -74,25 +75,34 @@ class Counterfactual:
         self.other = other
         self.pairs = [(base.metrics, other.metrics)] if pairs is None else list(pairs)
 
-    @cached_property
-    def frame(self) -> pd.DataFrame:
-        """One row a metric: metric, base, other, difference (other - base), low, high, verdict, pairs, unit.
-
-        Of several pairs means; low and high are the 95 % interval of the mean of the paired differences, missing
-        for one pair alone. See k8slab.experiments.statistics for it, and for the verdict.
-        """
-        import pandas as pd
-
-        from k8slab.experiments.statistics import paired_differences
-
+    def _values(self) -> tuple[list[str], Floats, Floats]:
+        """The metrics that all runs have, and their values, float64[metrics, seeds], in the base and the other runs."""
         names = [name for name in self.pairs[0][0] if all(name in one and name in two for one, two in self.pairs)]
         base, other = (
             np.array([[pair[side][name][0] for pair in self.pairs] for name in names], dtype=np.float64)
             for side in (0, 1)
         )
+        return names, base, other
+
+    @cached_property
+    def exact(self) -> bool:
+        """Whether several seeds were run and all gave the same result, so that differences need no test."""
+        _, base, other = self._values()
+        return identical_runs(base.T) and identical_runs(other.T)
+
+    @cached_property
+    def frame(self) -> pd.DataFrame:
+        """One row a metric: metric, base, other, difference (other - base), low, high, verdict, pairs, unit.
+
+        Of several pairs means; low and high are the 95 % interval of the mean of the paired differences, missing
+        for a single pair and for `exact` differences. See k8slab.experiments.statistics for the method.
+        """
+        import pandas as pd
+
+        names, base, other = self._values()
         # Each metric for itself: one policy against one, so there is nothing to correct for.
         found = [
-            paired_differences(b[None], a)[0] if np.isfinite(b - a).all() else None
+            paired_differences(b[None], a, exact=self.exact)[0] if np.isfinite(b - a).all() else None
             for a, b in zip(base, other, strict=True)
         ]
         return pd.DataFrame(

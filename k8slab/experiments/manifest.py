@@ -13,6 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab import __version__
 from k8slab.datasets.json_values import from_json
 from k8slab.errors import InputError
+from k8slab.files.documents import parse_json
+from k8slab.files.inputs import forget_input
+from k8slab.files.text import read_text
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -65,12 +68,8 @@ def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
     if isinstance(manifest, Mapping):
         found: Any = dict(manifest)
     else:
-        try:
-            found = json.loads(Path(manifest).read_text(encoding="utf-8"))
-        except OSError as error:
-            raise InputError(f"cannot read the manifest {str(manifest)!r}: {error.strerror}") from error
-        except ValueError as error:
-            raise InputError(f"the manifest {str(manifest)!r} is not JSON: {error}") from error
+        found = parse_json(read_text(manifest, what="the manifest"), str(manifest))
+        forget_input(manifest)  # a rerun may be saved over the folder that its manifest came from
     if not isinstance(found, dict):
         raise InputError(f"a comparison's manifest is a JSON object; found a {type(found).__name__}")
     missing = _NEEDED - set(found)

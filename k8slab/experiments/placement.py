@@ -17,6 +17,7 @@ from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.orders import order_nodes
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.retrace import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
@@ -45,6 +46,7 @@ def schedule(
     seed: int = 0,
     ties: Ties | None = None,
     order: npt.ArrayLike | None = None,
+    node_order: str = "given",
     departures: npt.ArrayLike | None = None,
     path: Path | None = None,
     progress: bool | Callable[[int], None] = True,
@@ -56,6 +58,8 @@ def schedule(
     seed     : draws among equal nodes where the tie rule is random; whole, from 0
     ties     : "lowest" or "random"; None leaves the policy's own rule
     order    : int[P], the workload's rows in the order they arrive; None for as they stand
+    node_order : "given", "shuffled" (by the seed), "smallest-first" or "largest-first". Most policies break ties by
+               this order. The result's `cluster` and `node_rows` follow it
     departures : int[P], by the workload's rows: how many pods have arrived when a pod leaves its node, so that it
                isn't there when the pod of that number (from 0) comes; -1 for those that stay. None if all stay
     path     : "tree", "groups", "scan" or "stepwise"; None for the fastest that can. All decide alike.
@@ -90,6 +94,7 @@ def schedule(
     if not len(cluster):
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
     emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
+    cluster = order_nodes(cluster, node_order, seed)
     arrival = checked_order(order, len(workload))
     leave = checked_departures(departures, arrival, len(workload))
     shown = progress is not False
@@ -368,8 +373,19 @@ class Placement:
             frame["gpu_index"] = np.array(list(named), dtype=object)
         return pd.DataFrame(frame)
 
-    def unschedulable(self) -> pd.DataFrame:
-        """One row a request that some pod of it found no node for, as it was when the first one failed."""
+    def unschedulable(self, limit: int | None = None) -> pd.DataFrame:
+        """Group the unschedulable pods by requests and constraints, and explain the first failure of each group.
+
+        Parameters
+        ----------
+        limit : int, optional
+            Return only this many of the largest groups, which is faster.
+
+        Returns
+        -------
+        DataFrame
+            One row per group, largest first.
+        """
         import pandas as pd
 
         lost = [eviction.row for eviction in self.evictions if not eviction.bound]
@@ -380,6 +396,8 @@ class Placement:
         kinds = [pods.specs.codes[failed], pods.tolerations.codes[failed], self.policy.profile_indices(pods)[failed]]
         kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
         shapes, first, counts = _distinct(np.column_stack([pods.requests[failed], *kinds]))
+        kept = np.sort(np.argsort(-counts, kind="stable")[:limit])
+        shapes, first, counts = shapes[kept], first[kept], counts[kept]
         rows, schema = failed[first], self.schema
         arrival = self._arrival_of[rows]
         # With devices, each `evaluate` would replay the run from its start.

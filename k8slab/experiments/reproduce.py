@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.compare import THREADS
+from k8slab.experiments.comparison_runs import THREADS
 from k8slab.experiments.fgd_run import POLICIES, curves, run_fgd, summary
 from k8slab.experiments.fgd_trace import TRACES, Trace, read_trace
 from k8slab.experiments.go_random import check_go_seed

@@ -14,6 +14,9 @@ where both agree:
   with one baseline by Holm's method (Scandinavian Journal of Statistics 6, 1979). Intervals
   are not corrected: each stands for its own comparison.
 
+Runs that the seed does not affect are copies of one result, not replicates. The difference between two such
+results is exact, and has no interval and no p-value.
+
 The corrections are made within one metric; who looks at many metrics should expect a chance
 finding or two.
 
@@ -24,6 +27,7 @@ would still lead by something (a permutation test of the range, stepping down fr
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
@@ -39,6 +43,7 @@ _RESAMPLED_FROM: Final = 5
 # 2**16 sign patterns are all tried, in 10 ms; with more seeds as many are drawn.
 _EXACT_UP_TO: Final = 16
 _DEALS: Final = 4_000
+_BATCH_VALUES: Final = 2**21
 
 
 @dataclass(frozen=True)
@@ -62,7 +67,7 @@ class Difference:
     """How a policy differs from the baseline over the same seeds.
 
     interval : of the mean of the paired differences, policy minus baseline
-    p_value  : two-sided sign-flip test, Holm-corrected over the policies compared
+    p_value  : two-sided sign-flip test, Holm-corrected over the policies tested; NaN for an exact difference
     verdict  : "higher" or "lower" where interval and test agree; "equal" if every seed gave
                the same value; "too few seeds" where no outcome could have passed the test
     """
@@ -75,6 +80,12 @@ class Difference:
     def distinguishable(self) -> bool:
         """The policies differ, as far as these seeds can tell."""
         return self.verdict in ("higher", "lower")
+
+
+def _batches(resamples: int, width: int) -> Iterator[int]:
+    """Split resamples of `width` values each into batch sizes, so that thousands of seeds do not need gigabytes."""
+    step = max(_BATCH_VALUES // width, 1)
+    return (min(step, resamples - start) for start in range(0, resamples, step))
 
 
 def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, seed: int = 0) -> Interval:
@@ -102,8 +113,9 @@ def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, see
         half = -student * float(sample.std(ddof=1)) / n**0.5
         return Interval(mean, mean - half, mean + half)
     tail = float(ndtr(student * np.sqrt(n / (n - 1))))
-    rows = np.random.default_rng(seed).integers(0, n, size=(RESAMPLES, n))
-    low, high = np.quantile(sample[rows].mean(axis=1), (tail, 1.0 - tail))
+    rng = np.random.default_rng(seed)
+    means = [sample[rng.integers(0, n, size=(size, n))].mean(axis=1) for size in _batches(RESAMPLES, n)]
+    low, high = np.quantile(np.concatenate(means), (tail, 1.0 - tail))
     return Interval(mean, float(low), float(high))
 
 
@@ -115,14 +127,15 @@ def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
     sample = np.asarray(differences, dtype=np.float64)
     n = len(sample)
     if n <= _EXACT_UP_TO:
-        signs = 1.0 - 2.0 * ((np.arange(2**n)[:, None] >> np.arange(n)) & 1)
+        sums = (1.0 - 2.0 * ((np.arange(2**n)[:, None] >> np.arange(n)) & 1)) @ sample
     else:
-        signs = np.random.default_rng(seed).choice((-1.0, 1.0), size=(2**_EXACT_UP_TO, n))
-        signs[0] = 1.0  # what was observed is one of the outcomes, so that p is never 0
+        rng = np.random.default_rng(seed)
+        sums = np.concatenate([rng.choice((-1.0, 1.0), (size, n)) @ sample for size in _batches(2**_EXACT_UP_TO, n)])
+        sums[0] = sample.sum()  # the observed signs are one of the outcomes, so p is never 0
     observed = abs(sample.sum())
     # Sums that are equal on paper differ in their last bits; they count as equally far.
     slack = 1e-9 * np.abs(sample).sum()
-    return float(np.mean(np.abs(signs @ sample) >= observed - slack))
+    return float(np.mean(np.abs(sums) >= observed - slack))
 
 
 def range_p(values: Floats, gap: float, *, seed: int = 0) -> float:
@@ -130,8 +143,9 @@ def range_p(values: Floats, gap: float, *, seed: int = 0) -> float:
 
     values : float64[K, S]  a metric by policy and seed
     """
-    dealt = np.broadcast_to(values.T, (_DEALS, *values.T.shape))
-    means = np.random.default_rng(seed).permuted(dealt, axis=2).mean(axis=1)
+    rng = np.random.default_rng(seed)
+    copies = (np.broadcast_to(values.T, (size, *values.T.shape)) for size in _batches(_DEALS, values.size))
+    means = np.concatenate([rng.permuted(batch, axis=2).mean(axis=1) for batch in copies])
     # Sums that are equal on paper differ in their last bits; what was observed is one of the outcomes.
     far = np.ptp(means, axis=1) >= gap - 1e-9 * float(np.abs(values).max(initial=0.0))
     return float((1 + far.sum()) / (1 + _DEALS))
@@ -177,21 +191,64 @@ def seeds_needed(comparisons: int, *, confidence: float = CONFIDENCE) -> int:
     return seeds
 
 
-def paired_differences(values: Floats, baseline: Floats, *, confidence: float = CONFIDENCE) -> list[Difference]:
-    """What can be said of each policy against the baseline, from the same seeds.
+def identical_runs(values: npt.ArrayLike) -> bool:
+    """Return whether there are at least two runs and all of them have the same values.
 
-    values   : float64[K, S]  a metric by policy and seed
-    baseline : float64[S]     the baseline's, the same seeds in the same order
+    Parameters
+    ----------
+    values : array-like of shape (seeds, metrics)
+        Everything that was measured in each run. One constant metric does not show that the seed has no effect.
+
+    Examples
+    --------
+    >>> identical_runs([[1, 2], [1, 2]]), identical_runs([[1, 2], [1, 3]]), identical_runs([[1, 2]])
+    (True, False, False)
     """
-    # Sums that are equal on paper differ in their last bits.
+    runs = np.asarray(values, dtype=np.float64)
+    return len(runs) > 1 and bool(np.isclose(runs, runs[0], rtol=1e-12, atol=0.0, equal_nan=True).all())
+
+
+def paired_differences(
+    values: Floats, baseline: Floats, *, confidence: float = CONFIDENCE, exact: npt.ArrayLike = False
+) -> list[Difference]:
+    """Compare each policy with a baseline, pairing the runs by seed.
+
+    Parameters
+    ----------
+    values : ndarray of shape (policies, seeds)
+        One metric of each run.
+    baseline : ndarray of shape (seeds,)
+        The baseline's values for the same seeds.
+    confidence : float, default 0.95
+        Confidence level of the intervals and the test.
+    exact : bool or array-like of shape (policies,), default False
+        True where the seed affects neither the policy nor the baseline. These differences are not tested and do
+        not count in Holm's correction. Their interval bounds and p-value are NaN.
+
+    Returns
+    -------
+    list of Difference
+        One item per policy.
+    """
+    # Mathematically equal sums can differ in their last bits.
     gaps = np.where(np.isclose(values, baseline, rtol=1e-12, atol=0.0), 0.0, values - baseline)
-    intervals = [bootstrap_mean(gap, confidence=confidence) for gap in gaps]
-    p_values = holm([sign_flip_p(gap) for gap in gaps])
-    enough = gaps.shape[1] >= seeds_needed(len(gaps), confidence=confidence)
-    return [
-        Difference(interval, float(p), _verdict(gap, interval, p <= 1.0 - confidence, enough))
-        for gap, interval, p in zip(gaps, intervals, p_values, strict=True)
-    ]
+    tested = ~np.broadcast_to(np.asarray(exact, dtype=np.bool_), len(gaps))
+    p_values = np.full(len(gaps), np.nan)
+    p_values[tested] = holm([sign_flip_p(gap) for gap in gaps[tested]])
+    enough = gaps.shape[1] >= seeds_needed(int(tested.sum()), confidence=confidence)
+    differences = []
+    for gap, p, is_tested in zip(gaps, p_values.tolist(), tested, strict=True):
+        if is_tested:
+            interval = bootstrap_mean(gap, confidence=confidence)
+            differences.append(Difference(interval, p, _verdict(gap, interval, p <= 1.0 - confidence, enough)))
+        else:
+            differences.append(_exact_difference(float(gap[0])))
+    return differences
+
+
+def _exact_difference(gap: float) -> Difference:
+    verdict: Verdict = "equal" if gap == 0.0 else "higher" if gap > 0.0 else "lower"
+    return Difference(Interval(gap, np.nan, np.nan), np.nan, verdict)
 
 
 def _verdict(gap: Floats, interval: Interval, significant: bool, enough: bool) -> Verdict:

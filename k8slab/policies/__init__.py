@@ -61,7 +61,7 @@ def _kube_default(resources: Weights = None) -> Policy:
         (plugins.BalancedAllocation(resources), 1),
         (plugins.ImageLocality(), 1),
     )
-    made = _make("kube-default", "kube-scheduler 1.34 as it comes: all its plug-ins, spreading.", scores)
+    made = _make("kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores)
     return replace(made, post_filter=DefaultPreemption())
 
 
@@ -76,7 +76,7 @@ def _ratio(
     resources: Weights = None, shape: Iterable[tuple[int, int]] = plugins.RequestedToCapacityRatio.shape
 ) -> Policy:
     plugin = plugins.RequestedToCapacityRatio(resources, tuple(shape))
-    summary = "Scores utilization by a broken line; by default best near 70 %."
+    summary = "Piecewise linear score of utilization; by default highest near 70 %."
     return _make("requested-to-capacity", summary, ((plugin, 1),))
 
 
@@ -88,26 +88,26 @@ def _make(name: str, summary: str, scores: tuple[tuple[Any, float], ...]) -> Pol
 _SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
     "kube-default": _kube_default,
     "least-allocated": _single(
-        "least-allocated", "Spreads: the node with most cpu and memory left, in percent.", plugins.LeastAllocated
+        "least-allocated", "Spreads: highest share of free CPU and memory.", plugins.LeastAllocated
     ),
     "most-allocated": _single(
-        "most-allocated", "Packs: the node with most cpu and memory in use, in percent.", plugins.MostAllocated
+        "most-allocated", "Packs: highest share of allocated CPU and memory.", plugins.MostAllocated
     ),
     "requested-to-capacity": _ratio,
     "balanced": _single(
-        "balanced", "Keeps cpu and memory of a node equally full.", plugins.BalancedAllocation
+        "balanced", "Balances each node's CPU and memory utilization.", plugins.BalancedAllocation
     ),
     "best-fit": _single(
-        "best-fit", "Packs: least left over all resources, in parts of the largest node.", plugins.BestFit
+        "best-fit", "Packs: least remaining capacity, normalized by the largest node.", plugins.BestFit
     ),
     "worst-fit": _single(
-        "worst-fit", "Spreads: most left over all resources, in parts of the largest node.", plugins.WorstFit
+        "worst-fit", "Spreads: most remaining capacity, normalized by the largest node.", plugins.WorstFit
     ),
-    "first-fit": lambda: _make("first-fit", "The first node that fits.", ()),
+    "first-fit": lambda: _make("first-fit", "The first feasible node.", ()),
     "dot-product": _single(
-        "dot-product", "Tetris: the node whose free resources lie along the pod's request.", plugins.DotProduct
+        "dot-product", "Tetris: best alignment of free resources with the pod's request.", plugins.DotProduct
     ),
-    "random": lambda: _make("random", "Any node that fits, each as likely.", ()),
+    "random": lambda: _make("random", "A feasible node chosen uniformly at random.", ()),
 }
 
 
@@ -134,20 +134,20 @@ def _gpu(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Po
 # Of the study "Beware of Fragmentation". Of clusters without GPUs they say nothing, and so they aren't among the
 # names that stand for all policies.
 _GPU_SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
-    "fgd": _gpu("fgd", "Where least of the GPUs gets out of typical pods' reach.", plugins.FragmentationGradient()),
+    "fgd": _gpu("fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()),
     "fgd-best-fit": _gpu(
-        "fgd-best-fit", "Least cpu and GPU left, in parts of the largest node.", plugins.GpuBestFit()
+        "fgd-best-fit", "Least remaining CPU and GPU, normalized by the largest node.", plugins.GpuBestFit()
     ),
     "fgd-dot-product": _gpu(
-        "fgd-dot-product", "The smallest product of free and asked cpu and GPU.", plugins.GpuDotProduct()
+        "fgd-dot-product", "Smallest dot product of free and requested CPU and GPU.", plugins.GpuDotProduct()
     ),
     "fgd-gpu-packing": _gpu(
-        "fgd-gpu-packing", "First GPUs in use, then nodes in use, then idle nodes.", plugins.GpuPacking()
+        "fgd-gpu-packing", "Prefers used GPUs, then used nodes, then idle nodes.", plugins.GpuPacking()
     ),
     "fgd-gpu-clustering": _gpu(
-        "fgd-gpu-clustering", "Pods together that ask alike of GPUs.", plugins.GpuClustering()
+        "fgd-gpu-clustering", "Co-locates pods with the same kind of GPU request.", plugins.GpuClustering()
     ),
-    "fgd-random": _gpu("fgd-random", "Any node with GPU devices for the pod, each as likely."),
+    "fgd-random": _gpu("fgd-random", "A feasible node and GPU chosen at random."),
 }
 
 

@@ -6,8 +6,23 @@ from typing import Final
 
 from k8slab.analysis.frames.column import POLICY, SEED, Column
 
-_ALLOCATED: Final = Column("<resource>_allocated_percent", "float64", "percent", "requested of allocatable over the "
-                           "whole cluster, foreign usage and pods bound before included; every resource but pods")
+_ALLOCATED: Final = Column("<resource>_allocated_percent", "float64", "percent", "total requests as a share of the "
+                           "cluster's allocatable capacity, including what was already running")
+_PLACEMENT_METRICS: Final = (
+    Column("pods", "int64", "count", "pods in the workload"),
+    Column("placed", "int64", "count", "pods that were scheduled and not preempted later"),
+    Column("placed_percent", "float64", "percent", "placed pods as a share of the workload"),
+    _ALLOCATED,
+    Column("nodes_used", "int64", "count", "nodes with at least one pod at the end"),
+    Column("workload_nodes", "int64", "count", "nodes with at least one pod at the end, not counting DaemonSet and "
+           "static pods", optional=True),
+    Column("idle_node_capacity_percent", "float64", "percent", "share of the most requested resource that is on "
+           "nodes without pods, not counting DaemonSet and static pods", optional=True),
+    Column("stranded_<resource>_percent", "float64", "percent", "capacity that is free but unusable because its node "
+           "lacks another resource, as a share of the cluster's allocatable capacity"),
+    Column("imbalance_percent", "float64", "percentage points", "standard deviation over the nodes of each node's "
+           "highest resource utilization, in percentage points"),
+)
 
 COMPARING: Final[dict[str, tuple[Column, ...]]] = {
     # weight_flips(): one row a score and factor.
@@ -30,15 +45,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
     "comparison.frame": (
         POLICY,
         SEED,
-        Column("pods", "int64", "count", "pods that arrived"),
-        Column("placed", "int64", "count", "pods that arrived and kept their node, to the end or until they left"),
-        Column("placed_percent", "float64", "percent", "placed of pods"),
-        _ALLOCATED,
-        Column("nodes_used", "int64", "count", "nodes with a pod at the end, placed or bound before"),
-        Column("stranded_<resource>_percent", "float64", "percent", "stranded at the end, of the cluster's "
-               "allocatable; every resource but pods"),
-        Column("imbalance_percent", "float64", "percentage points", "standard deviation over nodes of the dominant "
-               "utilization"),
+        *_PLACEMENT_METRICS,
         Column("path", "string", "", "how it was computed: tree, scan or stepwise"),
     ),
     # WhatIf.frame: one row a variant.
@@ -46,15 +53,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("variant", "string", "", "its name"),
         POLICY,
         SEED,
-        Column("pods", "int64", "count", "pods that arrived"),
-        Column("placed", "int64", "count", "pods that arrived and kept their node, to the end or until they left"),
-        Column("placed_percent", "float64", "percent", "placed of pods"),
-        _ALLOCATED,
-        Column("nodes_used", "int64", "count", "nodes with a pod at the end, placed or bound before"),
-        Column("stranded_<resource>_percent", "float64", "percent", "stranded at the end, of the cluster's "
-               "allocatable; every resource but pods"),
-        Column("imbalance_percent", "float64", "percentage points", "standard deviation over nodes of the dominant "
-               "utilization"),
+        *_PLACEMENT_METRICS,
         Column("path", "string", "", "how it was computed"),
         Column("moved", "int64", "count", "pods that ended elsewhere than in the first variant"),
         Column("evicted", "int64", "count", "how often a pod had to go for a more important one"),
@@ -88,11 +87,23 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("baseline", "string", "", "the policy it is held against"),
         Column("metric", "string", "", "a column of comparison.frame; its unit is the metric's"),
         Column("difference", "float64", "the metric's", "mean over seeds of policy less baseline, paired by seed"),
-        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval of that mean"),
+        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval; NaN if exact"),
         Column("high", "float64", "the metric's", "upper end"),
-        Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected over the policies compared"),
-        Column("distinguishable", "bool", "", "the interval leaves out 0, and the test agrees at 5 %"),
+        Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected; NaN if the difference is exact"),
+        Column("distinguishable", "bool", "", "the difference is significant at 5 %, or exact and not 0"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
+    ),
+    # Comparison.node_order_sensitivity(): one row per policy, best first.
+    "comparison.node_order_sensitivity": (
+        POLICY,
+        Column("metric", "string", "", "the headline metric"),
+        Column("uses_node_order", "bool", "", "the policy breaks ties by node position, or samples nodes"),
+        Column("given", "float64", "the metric's", "first seed, nodes in input order; NaN unless uses_node_order"),
+        Column("smallest_first", "float64", "the metric's", "the same with the smallest nodes first"),
+        Column("largest_first", "float64", "the metric's", "the same with the largest nodes first"),
+        Column("order_range", "float64", "the metric's", "maximum minus minimum over these three orders"),
+        Column("seed_range", "float64", "the metric's", "maximum minus minimum over the comparison's seeds"),
+        Column("sensitive", "bool", "", "order_range exceeds seed_range"),
     ),
     # Conformance.frame: one row a recorded case.
     "conformance.frame": (
@@ -114,7 +125,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("base", "float64", "as unit says", "in the run; the mean of several"),
         Column("other", "float64", "as unit says", "in the same time lived otherwise; the mean of several"),
         Column("difference", "float64", "as unit says", "other - base"),
-        Column("low", "float64", "as unit says", "of the difference's 95 % interval; missing for one pair of runs"),
+        Column("low", "float64", "as unit says", "of the difference's 95 % interval; NaN for one pair or if exact"),
         Column("high", "float64", "as unit says", "the same, above"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
         Column("pairs", "int64", "", "how many pairs of runs"),
@@ -173,10 +184,10 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("baseline", "string", "", "the autoscaler it is held against"),
         Column("metric", "string", "", "a column of Backtest.frame"),
         Column("difference", "float64", "the metric's", "mean over seeds of this less baseline, paired by seed"),
-        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval of that mean"),
+        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval; NaN if exact"),
         Column("high", "float64", "the metric's", "upper end"),
-        Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected"),
-        Column("distinguishable", "bool", "", "the interval leaves out 0, and the test agrees at 5 %"),
+        Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected; NaN if the difference is exact"),
+        Column("distinguishable", "bool", "", "the difference is significant at 5 %, or exact and not 0"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
     ),
 }

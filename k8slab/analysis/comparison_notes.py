@@ -1,0 +1,52 @@
+"""Notes on the assumptions behind a ranking, for the report and the terminal."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from k8slab.analysis.metric_text import label_of, number
+from k8slab.policies.feasibility import gpu_model_matters
+from k8slab.policies.plugins import GpuDevices
+from k8slab.units import joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.comparison import Comparison
+
+
+def gpu_model_note(comparison: Comparison) -> str:
+    """Describe the GPU model; empty if both models give the same result on this input."""
+    if not gpu_model_matters(comparison.cluster, comparison.workload):
+        return ""
+    if comparison.gpu_model == "devices":
+        return "GPU model: devices. Every pod must fit on individual GPUs of an allowed model."
+    per_device = [p.name for p in comparison.policies if any(isinstance(item, GpuDevices) for item in p.filters)]
+    return (
+        "GPU model: pooled. The GPUs of a node count as one quantity and GPU model constraints are ignored, so some "
+        "placements may be physically impossible."
+    ) + (f" Individual devices are still checked for {joined(per_device)}." if per_device else "")
+
+
+def node_order_note(comparison: Comparison) -> str:
+    """Name the policies that are sensitive to the node order, and the largest effect; empty if there are none."""
+    frame = comparison.node_order_sensitivity(progress=False)
+    sensitive = frame[frame["sensitive"]]
+    if sensitive.empty:
+        return ""
+    row = sensitive.loc[sensitive["order_range"].idxmax()]
+    given, smallest, largest = (number(row["metric"], row[key]) for key in ("given", "smallest_first", "largest_first"))
+    return (
+        f"The result depends on node order for {joined(list(sensitive['policy']))}. "
+        f"For {row['policy']} ({label_of(row['metric'])}) it is {given} in input order, {smallest} with the "
+        f"smallest nodes first and {largest} with the largest first."
+    )
+
+
+def current_placement_note(comparison: Comparison) -> str:
+    """Explain the comparison with the current placement; empty if there is none."""
+    if comparison.current is None:
+        return ""
+    return (
+        "Each policy placed the movable running pods again; the other pods kept their nodes. Workload nodes are nodes "
+        "with a pod other than DaemonSet and static pods. Fewer nodes leave less headroom for failures, and policies "
+        "that score only resources ignore soft constraints such as preferred spreading."
+    )

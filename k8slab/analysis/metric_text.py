@@ -1,0 +1,79 @@
+"""Labels and number formats of comparison metrics, for the report, the terminal and notebooks."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any, Final
+
+from k8slab.analysis.frames import percent_column, stem_of
+from k8slab.analysis.style import resource_name
+
+if TYPE_CHECKING:
+    from k8slab.experiments.comparison import Comparison
+
+_LABELS: Final = {
+    "placed": "pods placed",
+    "placed_percent": "pods placed, %",
+    "imbalance_percent": "imbalance, points",
+    "idle_node_capacity_percent": "capacity on idle nodes, %",
+}
+_COUNTS: Final = ("placed", "nodes_used", "workload_nodes")
+
+
+def label_of(metric: str) -> str:
+    """The table heading of a metric, with its unit.
+
+    >>> [label_of(name) for name in ("gpu_allocated_percent", "stranded_cpu_percent", "placed", "nodes_used")]
+    ['GPU allocated, %', 'CPU stranded, %', 'pods placed', 'nodes used']
+    """
+    words = metric.removesuffix("_percent")
+    if words.startswith("stranded_"):
+        return f"{resource_name(words.removeprefix('stranded_'))} stranded, %"
+    if words.endswith("_allocated"):
+        return f"{resource_name(words.removesuffix('_allocated'))} allocated, %"
+    return _LABELS.get(metric, metric.replace("_", " "))
+
+
+def shown_metrics(comparison: Comparison) -> list[str]:
+    """The metrics of the main table, starting with the headline metric."""
+    available = comparison.metrics
+    wanted = [
+        comparison.headline,
+        "placed",
+        "idle_node_capacity_percent",
+        percent_column(comparison.dominant, "allocated"),
+        *(metric for metric in available if metric.endswith("_allocated_percent") and comparison.frame[metric].any()),
+        "workload_nodes" if "workload_nodes" in available else "nodes_used",
+        f"stranded_{stem_of(comparison.dominant)}_percent",
+        "imbalance_percent",
+    ]
+    return [metric for metric in dict.fromkeys(wanted) if metric in available]
+
+
+def number(metric: str, value: float, signed: bool = False) -> str:
+    """Format a value of a metric. Mean counts keep one decimal, so that one unschedulable pod stays visible.
+
+    >>> number("placed", 8051.3), number("nodes_used", 12.0), number("gpu_allocated_percent", -1.234, signed=True)
+    ('8,051.3', '12', '−1.23')
+    """
+    text = f"{value:{'+' if signed and value else ''},.{1 if metric in _COUNTS else 2}f}"
+    return text.removesuffix(".0").replace("-", "−")
+
+
+def interval_text(row: Any, signed: bool = False) -> str:
+    """The confidence interval of a row of `summary()` or `differences()`; empty if it has no width."""
+    if not row.high > row.low:
+        return ""
+    return f"{number(row.metric, row.low, signed)} to {number(row.metric, row.high, signed)}"
+
+
+def cell_text(row: Any) -> str:
+    """The mean and confidence interval of a row of `summary()`."""
+    mean, interval = number(row.metric, row.mean), interval_text(row)
+    return f"{mean} ({interval})" if interval else mean
+
+
+def verdict_text(row: Any) -> str:
+    """The verdict of a row of `differences()`, marked if the difference is exact."""
+    verdict = "not significant" if row.verdict == "not distinguishable" else str(row.verdict)
+    return f"{verdict} (exact)" if math.isnan(row.p_value) else verdict

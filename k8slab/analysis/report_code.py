@@ -1,0 +1,70 @@
+"""The Python example in the comparison report."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from typing import TYPE_CHECKING, Any
+
+from k8slab.policies import gpu_policy_names, policy_names
+
+if TYPE_CHECKING:
+    from k8slab.experiments.comparison import Comparison
+
+
+def example_code(comparison: Comparison, recipe: str | None) -> str:
+    """Code that repeats the comparison, inspects one run and adds a custom policy."""
+    best = json.dumps(comparison.ranked()[0])
+    return f"""\
+import numpy as np
+import k8slab
+
+{recipe or _recipe(comparison)}
+{_compare_call(comparison)}
+comparison.frame                               # one row per policy and seed
+comparison.plot.allocation()
+
+placement = comparison.placement({best}, seed={comparison.seeds[0]})
+placement.plot.packing()
+placement.unschedulable()                      # pods without a node, and the reasons
+placement.explain(workload.names[0]).plot()    # one decision, node by node
+
+@k8slab.score_plugin(weight=10)
+def keep_idle_nodes_idle(requested_cpu_milli, score):
+    score[:] = np.where(requested_cpu_milli > 0, 100.0, 0.0)
+
+mine = k8slab.policy("kube-default").with_score(keep_idle_nodes_idle)
+k8slab.compare(cluster, workload, [{best}, mine]).to_html("mine.html")
+"""
+
+
+def _compare_call(comparison: Comparison) -> str:
+    """The call to compare(), with the options that differ from their defaults."""
+    names = [policy.name for policy in comparison.policies]
+    built_in = [name for name in names if name in (*policy_names(), *gpu_policy_names())]
+    lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
+    if len(built_in) < len(names):
+        lines.append(f"# add your own policies: {', '.join(name for name in names if name not in built_in)}")
+    arguments = ["cluster", "workload", "policies"]
+    seeds = comparison.seeds
+    if list(seeds) != list(range(10)):
+        arguments.append(f"seeds=range({len(seeds)})" if list(seeds) == list(range(len(seeds))) else f"seeds={seeds}")
+    for option, default in (("order", "shuffled"), ("node_order", "given"), ("gpu_model", "devices")):
+        if getattr(comparison, option) != default:
+            arguments.append(f'{option}="{getattr(comparison, option)}"')
+    if comparison.departures is not None:
+        lines.append("# departures: the array that says when pods leave")
+        arguments.append("departures=departures")
+    return "\n".join([*lines, f"comparison = k8slab.compare({', '.join(arguments)})"])
+
+
+def _recipe(comparison: Comparison) -> str:
+    if all(what.source.startswith("openb, embedded") for what in (comparison.cluster, comparison.workload)):
+        return "cluster, workload = k8slab.datasets.openb()"
+    return f"cluster = {_origin(comparison.cluster, 'Cluster')}\nworkload = {_origin(comparison.workload, 'Workload')}"
+
+
+def _origin(what: Any, kind: str) -> str:
+    if what.source.startswith(f"{kind}.synthetic("):
+        return f"k8slab.{what.source}"
+    return f'k8slab.{kind}.load("{kind.lower()}.csv")    # {what.source.partition(chr(10))[0]}'

@@ -1,0 +1,80 @@
+"""The sections of the comparison report that hold plots."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from k8slab.analysis import plots, style
+from k8slab.analysis.comparisons import allocation_panels, unscheduled_demand
+from k8slab.analysis.metric_text import label_of
+from k8slab.analysis.page import Draw, picture
+from k8slab.units import joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.placement import Placement
+
+
+def figure_sections(comparison: Comparison, examples: Mapping[str, Placement]) -> list[dict[str, Any]]:
+    """Return the sections. `examples` are the placements to show node by node, the best policy's first."""
+    # If the workload fits, all allocation curves are the same straight line.
+    arrivals = [_arrivals(comparison)] if comparison.headline.endswith("_allocated_percent") else []
+    return [_final_state(comparison), *arrivals, _nodes(examples, comparison.dominant)]
+
+
+def _final_state(comparison: Comparison) -> dict[str, Any]:
+    rows = len(comparison.policies)
+    return {
+        "title": "Final state",
+        "text": "Stranded capacity is free but unusable, because its node lacks another resource that pods need.",
+        "figures": [
+            picture(lambda ax: plots.policy_comparison(comparison, ax=ax), 1.5 + 0.33 * rows,
+                    f"{label_of(comparison.headline)} by policy, with confidence intervals"),
+            picture(lambda ax: plots.stranding_comparison(comparison, ax=ax), 1.5 + 0.36 * rows,
+                    "Stranded capacity by policy and resource, with confidence intervals"),
+        ],
+    }
+
+
+def _arrivals(comparison: Comparison) -> dict[str, Any]:
+    name = style.resource_name(comparison.dominant)
+    return {
+        "title": "Allocation as pods arrive",
+        "text": f"Demand is measured in {name}, the most requested resource relative to capacity. A policy follows "
+        "the dotted diagonal while it places every pod, and falls below it when pods become unschedulable. Bands show "
+        "the range over the seeds.",
+        "figures": [
+            picture(*_allocation(comparison), f"{name} allocated by each policy against arrived demand"),
+            picture(partial(unscheduled_demand, comparison), 4.6, f"Unscheduled {name} demand by policy"),
+        ],
+    }
+
+
+def _allocation(comparison: Comparison) -> tuple[Draw, float]:
+    """The allocation plot and its height. More than four curves overlap, so each gets its own panel."""
+    count = len(comparison.policies)
+    if count <= 4:
+        return lambda ax: plots.allocation_curve(comparison, comparison.dominant, ax=ax), 4.6
+    return partial(allocation_panels, comparison), 0.6 + 2.3 * -(-count // 4)
+
+
+def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
+    name = style.resource_name(resource)
+    packings = [
+        picture(partial(plots.packing, placement, 60, resource), 3.9, f"{name} allocation per node: {title}", title)
+        for title, placement in examples.items()
+    ]
+    seed = next(iter(examples.values())).seed
+    return {
+        "title": "Allocation per node",
+        "text": f"Shown: {joined(list(examples))}, for seed {seed}. Each bar is a node, and each block is a pod.",
+        "figures": [
+            *packings,
+            picture(partial(plots.utilization_distribution, examples, resource), 3.6,
+                    f"Distribution of {name} utilization over the nodes"),
+            picture(partial(plots.stranding_distribution, examples, resource), 3.6,
+                    f"Distribution of stranded {name} over the nodes"),
+        ],
+    }

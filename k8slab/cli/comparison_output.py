@@ -1,0 +1,78 @@
+"""What `k8slab compare` prints: a table for the terminal, or JSON."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Console
+from rich.table import Table
+
+from k8slab.cli.console import plain, show_answer
+
+if TYPE_CHECKING:
+    from k8slab.experiments.comparison import Comparison
+
+
+def print_json(result: Comparison, files: Mapping[str, Path]) -> None:
+    """Print the whole result as one JSON object."""
+    document = {
+        "answer": result.answer(),
+        "summary": _records(result.summary()),
+        "differences": _records(result.differences()),
+        "node_order_sensitivity": _records(result.node_order_sensitivity()),
+        "files": {name: str(path) for name, path in files.items()},
+        "manifest": result.manifest(),
+    }
+    if result.current is not None:
+        document["current"] = {"metrics": result.current, "differences": _records(result.differences(result.CURRENT))}
+    print(json.dumps(document, indent=2))
+
+
+def _records(frame: Any) -> list[dict[str, Any]]:
+    """Convert rows to dictionaries, with None for NaN, which JSON lacks."""
+    return [
+        {key: None if isinstance(value, float) and math.isnan(value) else value for key, value in record.items()}
+        for record in frame.to_dict("records")
+    ]
+
+
+def print_summary(result: Comparison, report: Path) -> None:
+    """Print the ranking, the conclusion, its caveats and the path of the report."""
+    from k8slab.analysis.comparison_notes import gpu_model_note, node_order_note
+
+    console, table = Console(), _ranking(result)
+    # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.
+    table.width = console.measure(table, options=console.options.update_width(1000)).maximum
+    console.print(table, crop=False)
+    node_order = node_order_note(result) if result.node_order != "shuffled" else ""
+    paragraphs = [
+        result.answer(),
+        node_order and f"{node_order} Use --node-order shuffled to average over node orders.",
+        gpu_model_note(result) if result.gpu_model == "pooled" else "",
+    ]
+    show_answer("\n\n".join(filter(None, paragraphs)), report)
+
+
+def _ranking(result: Comparison) -> Table:
+    from k8slab.analysis.metric_text import cell_text, label_of, number, verdict_text
+
+    metric, current = result.headline, result.current
+    reference = result.baseline if current is None else result.CURRENT
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for heading in ("policy", f"{label_of(metric)} (CI)", "placed", f"vs {reference}"):
+        table.add_column(plain(heading), justify="right" if heading == "placed" else "left", no_wrap=True)
+    summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
+    gaps = {
+        row.policy: f"{number(metric, row.difference, signed=True)} {verdict_text(row)}"
+        for row in result.differences(reference, metric).itertuples()
+    }
+    for name in result.ranked():
+        placed = number("placed", summary[name, "placed"].mean)
+        table.add_row(plain(name), cell_text(summary[name, metric]), placed, gaps.get(name, ""))
+    if current is not None:
+        table.add_row(reference, number(metric, current[metric]), number("placed", current["placed"]), style="italic")
+    return table

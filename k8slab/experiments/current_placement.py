@@ -1,0 +1,28 @@
+"""The placement that a cluster dump records, as a reference for the policies that place its pods again."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.experiments.placement import Placement
+from k8slab.policies import FILTERS, Policy
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Cluster, Workload
+
+CURRENT: Final = "current placement"
+
+
+def current_placement(cluster: Cluster, workload: Workload) -> Placement | None:
+    """Return where the workload's pods run now, or None if they do not run on this cluster."""
+    current = workload.current_nodes
+    if current is None:
+        return None
+    rows = np.array([*map(cluster.names.row, current.values), -1], dtype=np.int64)[current.codes]
+    running = current.codes >= 0
+    if not running.any() or (rows[running] < 0).any():
+        return None
+    policy = Policy(CURRENT, "The nodes on which the pods run in the input.", FILTERS, ())
+    return Placement(cluster, workload, policy, 0, policy.ties, None, rows, "stepwise", 0.0)

@@ -1,0 +1,88 @@
+"""The order in which pods arrive and the order in which nodes are listed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.domain.columns import Ints
+from k8slab.domain.resources import PODS
+from k8slab.errors import UnknownName
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Cluster
+
+ORDER_RULES: Final = {
+    "shuffled": "each seed shuffles the arrival order, identically for all policies, and breaks random ties",
+    "given": "pods arrive in the order of the workload; the seed breaks random ties",
+}
+NODE_ORDERS: Final = ("given", "shuffled", "smallest-first", "largest-first")
+
+
+def arrival_order(pods: int, seed: int) -> Ints:
+    """int64[P]: the workload's rows in the order in which they arrive with this seed."""
+    return _permutation(pods, np.random.SeedSequence(seed))
+
+
+def _permutation(count: int, entropy: np.random.SeedSequence) -> Ints:
+    # NumPy keeps the raw PCG64 stream stable across versions; Generator.permutation may change.
+    return np.argsort(np.random.PCG64(entropy).random_raw(count), kind="stable").astype(np.int64)
+
+
+def reorder_departures(departures: Ints | None, order: Ints | None) -> Ints | None:
+    """int64[P]: departures for another arrival order, such that each pod stays for the same number of arrivals.
+
+    departures : int64[P]  by workload row, for arrival in workload order; -1 for pods that never leave
+    order      : int64[P]  the rows in arrival order
+
+    >>> reorder_departures(np.array([1, -1, 3, -1]), np.array([2, 1, 3, 0])).tolist()
+    [-1, -1, 1, -1]
+    """
+    if departures is None or order is None:
+        return departures
+    arrival = np.empty_like(order)
+    arrival[order] = np.arange(len(order))
+    leave = arrival + departures - np.arange(len(order))
+    return np.where((departures >= 0) & (leave < len(order)), leave, -1)
+
+
+def check_node_order(node_order: str) -> None:
+    """Raise UnknownName unless the name is one of NODE_ORDERS."""
+    if not isinstance(node_order, str) or node_order not in NODE_ORDERS:
+        raise UnknownName("node order", str(node_order), NODE_ORDERS)
+
+
+def order_nodes(cluster: Cluster, node_order: str, seed: int) -> Cluster:
+    """Return the cluster with its nodes in one of NODE_ORDERS. Running and nominated pods keep their nodes.
+
+    The size of a node is the sum of its shares of the cluster's resources, without the pod limit. Nodes of equal
+    size keep their order.
+    """
+    check_node_order(node_order)
+    if node_order == "given":
+        return cluster
+    if node_order == "shuffled":
+        # A separate stream keeps the node order independent of the arrival order.
+        return _permute_nodes(cluster, _permutation(len(cluster), np.random.SeedSequence(seed, spawn_key=(1,))))
+    shares = cluster.allocatable / np.maximum(cluster.totals(), 1)[:, None]
+    size = shares[[name != PODS for name in cluster.schema.names]].sum(axis=0)
+    return _permute_nodes(cluster, np.argsort(size if node_order == "smallest-first" else -size, kind="stable"))
+
+
+def _permute_nodes(cluster: Cluster, rows: Ints) -> Cluster:
+    new_row = np.argsort(rows)
+    return replace(
+        cluster,
+        names=cluster.names.take(rows),
+        allocatable=cluster.allocatable.take(rows, axis=1),
+        foreign=cluster.foreign.take(rows, axis=1),
+        states=cluster.states[rows],
+        taints=cluster.taints.take(rows),
+        images=cluster.images.take(rows),
+        labels={key: column.take(rows) for key, column in cluster.labels.items()},
+        arrays={name: array[rows] for name, array in cluster.arrays.items()},
+        bound_node=new_row[cluster.bound_node],
+        nominated_node=new_row[cluster.nominated_node],
+    )

@@ -1,0 +1,210 @@
+"""The metrics and the allocation curve of one placement."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import numpy.typing as npt
+import pandas as pd
+
+from k8slab.analysis.frames import percent_column, stem_of
+from k8slab.analysis.utilization import stranded_amounts
+from k8slab.domain.columns import Ints, to_read
+from k8slab.domain.resources import PODS
+from k8slab.errors import InputError, K8slabError, PluginError
+from k8slab.experiments.placement import Placement
+from k8slab.kernels import utilization as kernels
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Cluster, Workload
+
+Floats = npt.NDArray[np.float64]
+Metrics = Mapping[str, Callable[[Placement], float]]
+
+CURVE_POINTS: Final = 101
+NODE_COUNTS: Final = ("nodes_used", "workload_nodes")
+CONSOLIDATION_METRICS: Final = ("workload_nodes", "idle_node_capacity_percent")
+
+
+@dataclass(frozen=True)
+class Measurement:
+    """The result of one run.
+
+    row     : a row of Comparison.frame
+    curve   : float64[1 + resources, CURVE_POINTS]  arrived percent, then allocated percent by resource
+    seconds : run time, which is kept out of the row so that the row is reproducible
+    """
+
+    row: Mapping[str, Any]
+    curve: Floats
+    seconds: float
+
+
+def measured_resources(cluster: Cluster) -> list[str]:
+    """The resources that have metrics: all that the cluster provides, except the pod limit."""
+    return [name for name, has in zip(cluster.schema.names, cluster.totals(), strict=True) if has and name != PODS]
+
+
+def dominant_resource(cluster: Cluster, workload: Workload) -> str:
+    """The resource with the highest ratio of workload requests to cluster capacity."""
+    names = measured_resources(cluster)
+    asked = dict(zip(workload.schema.names, workload.totals().tolist(), strict=True))
+    has = dict(zip(cluster.schema.names, cluster.totals().tolist(), strict=True))
+    return max(names, key=lambda name: asked.get(name, 0) / has[name], default=cluster.schema.names[0])
+
+
+def measure(placement: Placement, metrics: Metrics) -> Measurement:
+    """Compute the built-in metrics, the custom metrics and the allocation curve."""
+    requested = placement.requested()
+    row = measured_row(placement, metrics, requested)
+    names = measured_resources(placement.cluster)
+    rows = np.array([placement.schema.index(name) for name in names], dtype=np.int64)
+    tightest = names.index(dominant_resource(placement.cluster, placement.workload))
+    capacity = placement.allocatable.sum(axis=1)[rows]
+    curve = _curve(placement, rows, requested[rows].sum(axis=1), capacity, tightest)
+    return Measurement(row, curve, placement.seconds)
+
+
+def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None = None) -> dict[str, Any]:
+    """Compute the built-in and custom metrics. requested : int64[R, N] at the end, if it is known
+
+    Percentages are rounded to 6 decimals, so that they do not depend on the processor.
+    """
+    schema = placement.schema
+    names = measured_resources(placement.cluster)
+    rows = np.array([schema.index(name) for name in names], dtype=np.int64)
+    requested = placement.requested() if requested is None else requested
+    allocatable = placement.allocatable
+    stranded = stranded_amounts(requested, allocatable, placement.workload.with_schema(schema).requests.sum(axis=0))
+    pods, placed = len(placement.workload), placement.placed
+    capacity = allocatable.sum(axis=1)[rows]
+    row = {
+        "policy": placement.policy.name,
+        "seed": placement.seed,
+        "pods": pods,
+        "placed": placed,
+        "placed_percent": round(100.0 * placed / pods, 6),
+        **_shares("{}_allocated_percent", names, requested[rows].sum(axis=1), capacity),
+        "nodes_used": _nodes_used(placement),
+        **{name: value for name, value in _consolidation(placement).items() if name not in metrics},
+        **_shares("stranded_{}_percent", names, stranded[rows].sum(axis=1), capacity),
+        "imbalance_percent": _imbalance(requested[rows], allocatable[rows]),
+    }
+    last = {"path": placement.path}
+    for name, function in metrics.items():
+        if name in row or name in last:
+            raise InputError(f"metric {name!r} has the name of a column that every comparison has; call it otherwise")
+        row[name] = _metric(name, function, placement)
+    return row | last
+
+
+def _metric(name: str, function: Callable[[Placement], float], placement: Placement) -> float:
+    where = f"metric {name!r} of {placement.policy.name} with seed {placement.seed}"
+    try:
+        value = float(function(placement))
+    except K8slabError:
+        raise
+    except Exception as error:
+        raise PluginError(f"{where} failed: {type(error).__name__}: {error}") from error
+    if not np.isfinite(value):
+        raise PluginError(f"{where} is {value}; a metric is a finite number")
+    return round(value, 6)
+
+
+def _shares(column: str, names: Sequence[str], amounts: Ints, capacity: Ints) -> dict[str, float]:
+    return {
+        column.format(stem_of(name)): round(100.0 * amount / has, 6)
+        for name, amount, has in zip(names, amounts.tolist(), capacity.tolist(), strict=True)
+    }
+
+
+def _imbalance(requested: Ints, allocatable: Ints) -> float:
+    """Standard deviation over nodes of the dominant utilization, in percentage points."""
+    share = np.empty(requested.shape)
+    kernels.utilization(to_read(requested), to_read(allocatable), share)
+    dominant, spread = np.empty(len(share.T)), np.empty(len(share.T))
+    kernels.dominant_and_spread(share, dominant, spread)
+    known = dominant[~np.isnan(dominant)]
+    return round(float(known.std()), 6) if len(known) else 0.0
+
+
+def _nodes_used(placement: Placement) -> int:
+    used = np.zeros(len(placement.cluster), dtype=np.bool_)
+    for rows in (placement.bound_rows_at_end, placement.rows_at_end):
+        used[rows[rows >= 0]] = True
+    return int(used.sum())
+
+
+def _consolidation(placement: Placement) -> dict[str, float]:
+    """CONSOLIDATION_METRICS, for inputs with per-node pods or a current placement.
+
+    A DaemonSet puts a pod on every node, which makes `nodes_used` the same for all policies.
+    """
+    cluster, workload = placement.cluster, placement.workload
+    per_node = np.concatenate([_is_per_node(pods) for pods in (cluster.bound, workload) if pods is not None])
+    if not per_node.any() and workload.current_nodes is None:
+        return {}
+    rows = np.concatenate([placement.bound_rows_at_end, placement.rows_at_end])
+    used = np.unique(rows[(rows >= 0) & ~per_node])
+    capacity = cluster.allocatable[cluster.schema.index(dominant_resource(cluster, workload))]
+    idle = int(capacity.sum() - capacity[used].sum()) / max(int(capacity.sum()), 1)
+    return {"workload_nodes": len(used), "idle_node_capacity_percent": round(100.0 * idle, 6)}
+
+
+def _is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:
+    """bool[P]: which pods are DaemonSet pods or static pods."""
+    by_spec = [spec.owner is not None and spec.owner.kind in ("DaemonSet", "Node") for spec in pods.specs.values]
+    return np.array([*by_spec, False])[pods.specs.codes]
+
+
+def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, tightest: int) -> Floats:
+    """float64[1 + R, CURVE_POINTS]: arrived percent of the tightest resource, then allocated percent of each.
+
+    rows                : int64[R]  of the placement's schema
+    requested, capacity : int64[R]  of the cluster, at the end
+    """
+    came = placement.workload.with_schema(placement.schema).requests[:, rows][placement.arrival]
+    placed = (placement.node_rows[placement.arrival] >= 0)[:, None]
+    arrived, taken = np.zeros(len(came) + 1, dtype=np.int64), np.zeros((len(came) + 1, len(capacity)), dtype=np.int64)
+    np.cumsum(came[:, tightest], out=arrived[1:])
+    taken[1:] = came * placed
+    if placement.departures is not None:
+        left = placement.departures[placement.arrival]
+        np.subtract.at(taken, left[left >= 0], (came * placed)[left >= 0])
+    if placement.evictions:
+        _count_evictions(placement, rows, taken)
+    np.cumsum(taken, axis=0, out=taken)
+    grid = np.linspace(0.0, float(arrived[-1]), CURVE_POINTS)
+    # Without interpolation, a policy that places every pod would appear to lag by half a pod.
+    allocated = np.stack([np.interp(grid, arrived, amount) for amount in taken.T])
+    # Add the initial allocation: the final total minus the net change.
+    allocated += (requested - taken[-1])[:, None]
+    return np.round(100.0 * np.vstack([grid / capacity[tightest], allocated / capacity[:, None]]), 6)
+
+
+def _count_evictions(placement: Placement, rows: Ints, taken: Ints) -> None:
+    """Count preempted pods until their eviction, which `node_rows` omits. taken : int64[P + 1, R]"""
+    arrived_as = np.argsort(placement.arrival)
+    for pods, bound in (placement.cluster.bound, True), (placement.workload, False):
+        gone = [eviction for eviction in placement.evictions if eviction.bound == bound]
+        if pods is None or not gone:
+            continue
+        victims = np.array([eviction.row for eviction in gone])
+        asked = pods.with_schema(placement.schema).requests[victims][:, rows]
+        np.subtract.at(taken, [eviction.by + 1 for eviction in gone], asked)
+        if not bound:
+            np.add.at(taken, arrived_as[victims] + 1, asked)
+
+
+def curves_frame(runs: Sequence[Measurement], names: Sequence[str]) -> pd.DataFrame:
+    """Combine the curves of several runs into Comparison.curves. `names` are the measured resources."""
+    points = np.hstack([run.curve for run in runs])
+    columns = ["arrived_percent", *(percent_column(name, "allocated") for name in names)]
+    return pd.DataFrame({
+        "policy": np.repeat([run.row["policy"] for run in runs], CURVE_POINTS),
+        "seed": np.repeat([run.row["seed"] for run in runs], CURVE_POINTS),
+        **dict(zip(columns, points, strict=True)),
+    })

@@ -1,0 +1,29 @@
+"""Validation of the seeds of an experiment."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from itertools import islice
+
+from k8slab import limits
+from k8slab.errors import InputError
+from k8slab.policies.policy import check_seed
+
+
+def checked_seeds(seeds: Iterable[int]) -> tuple[int, ...]:
+    """Return the seeds as a tuple. Raises InputError if they are missing, invalid, repeated or too many."""
+    if not isinstance(seeds, Iterable):
+        raise InputError(f"seeds must be a list of integers, such as range({seeds}); got {seeds!r}")
+    if isinstance(seeds, range):
+        # len() overflows on a very long range.
+        limits.SEEDS.check(-((seeds.start - seeds.stop) // seeds.step), "seeds")
+    listed = list(islice(seeds, limits.SEEDS.maximum + 1))
+    limits.SEEDS.check(len(listed), "seeds")
+    checked = tuple(map(check_seed, listed))
+    if not checked:
+        raise InputError("no seeds: give at least one, such as range(10)")
+    seed, count = Counter(checked).most_common(1)[0]
+    if count > 1:
+        raise InputError(f"seed {seed} is listed twice; a repeated run is not a replicate, so list each seed once")
+    return checked
