@@ -139,10 +139,16 @@ def policy_from_configuration(
         warnings.warn("extenders are not asked: the policy decides without them", stacklevel=2)
     if not route:
         return _policy(document, *profiles[profile], name)
-    return RoutedPolicy.of(
-        replace(_policy(document, *profiles[key], name or profile), scheduler_name=key)
-        for key in dict.fromkeys([profile, *profiles])
-    )
+    routes = []
+    for key in dict.fromkeys([profile, *profiles]):
+        try:
+            routes.append(replace(_policy(document, *profiles[key], name or profile), scheduler_name=key))
+        except UnknownName as error:
+            if key == profile:
+                raise
+            # An extra profile with out-of-tree plug-ins must not make the other profiles unusable.
+            emit_warnings([Notice("skipped-profile", f"Profile {key!r} is skipped: {error}")])
+    return RoutedPolicy.of(routes)
 
 
 def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Policy:
