@@ -104,7 +104,7 @@ for command in commands:
     result = CliRunner().invoke(app, command)
     results[command] = result.exit_code, result.output
 orchestrator = k8slab.KubernetesOrchestrator()
-pod = k8slab.Pod(POD)
+pod = k8slab.Pod("web", "web", "default", "", k8slab.PodPhase.PENDING, "nginx")
 orchestrator.deploy("web", pod, 0)
 for call in calls:
     try:

@@ -1,0 +1,38 @@
+"""Two interleaved scheduler profiles against one. The profiles are equal, so the placements must be equal."""
+
+from dataclasses import replace
+
+import numpy as np
+
+import k8slab
+from benchmarks.measuring import cpu_seconds
+from k8slab.domain.columns import Codes
+from k8slab.domain.moving import SCHEDULER_NAME
+
+NODES, PODS = 1_000, 10_000
+SINGLE = k8slab.policy_from_configuration({})
+ROUTED = k8slab.policy_from_configuration({"profiles": [{}, {"schedulerName": "batch"}]}, route=True)
+
+
+def inputs():
+    names = Codes.of(np.random.default_rng(0).choice([None, "batch"], PODS).tolist())
+    return k8slab.Cluster.synthetic(NODES), replace(k8slab.Workload.synthetic(PODS), labels={SCHEDULER_NAME: names})
+
+
+def test_schedule_with_two_profiles():
+    cluster, workload = inputs()
+    routed, routed_s = cpu_seconds(lambda: k8slab.schedule(cluster, workload, ROUTED), 5)
+    _, scan_s = cpu_seconds(lambda: k8slab.schedule(cluster, workload, SINGLE, path="scan"), 5)
+    single, index_s = cpu_seconds(lambda: k8slab.schedule(cluster, workload, SINGLE), 5)
+    assert routed.node_rows.tolist() == single.node_rows.tolist()
+    print(f"\nschedule: {routed_s:.2f} s, {routed_s / scan_s:.1f} x the scan, {routed_s / index_s:.1f} x the index")
+    assert routed_s < 6 * scan_s
+
+
+def test_simulation_with_two_profiles():
+    cluster, workload = inputs()
+    trace = workload.with_times(np.arange(PODS) * 10**9)
+    routed, routed_s = cpu_seconds(lambda: k8slab.Simulation(cluster, trace, policy=ROUTED).run("3h"), 3)
+    single, single_s = cpu_seconds(lambda: k8slab.Simulation(cluster, trace, policy=SINGLE).run("3h"), 3)
+    assert routed.frames["pods"].equals(single.frames["pods"])
+    print(f"\nsimulation: {routed_s:.2f} s, {routed_s / single_s:.1f} x one profile")
