@@ -84,6 +84,11 @@ def test_errors_give_the_position_but_not_the_content(parse, text):
     assert "at line 2, column" in message(parse, text)
 
 
+def test_common_yaml_mistakes_get_a_remedy():
+    assert "not tabs" in message(parse_documents, "a:\n\tb: 1")
+    assert "helm template" in message(parse_documents, "a: {{ .Values.a }}")
+
+
 def test_binary_content_and_huge_numbers_are_input_errors():
     assert "offset 3" in message(parse_documents, "a: \x00")
     assert "Unicode" in message(parse_json, b'{"a": "\xff"}')

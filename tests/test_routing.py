@@ -86,6 +86,17 @@ def test_compiled_scan_matches_stepwise_placement_and_explanations(feature):
         assert fast.explain(row).text == slow.explain(row).text
 
 
+def test_profiles_share_gpu_devices():
+    cluster = Cluster.from_frame({"node": ["a", "b"], "cpu": 64, "memory": "64Gi", "gpu_milli": 2000})
+    pods = Workload.from_frame({"pod": list("pqrstu"), "cpu": 1, "memory": "1Gi", "gpu_milli": 600})
+    workload, policy = assigned(pods, [None, "batch"] * 3), routed({}, PACKING)
+    for path in ("stepwise", "scan"):
+        assert k8slab.schedule(cluster, workload, policy, path=path).placed == 4
+    for gap_ns in (0, 10**9):
+        run = k8slab.Simulation(cluster, workload.with_times(np.arange(6) * gap_ns), policy=policy).run("1m")
+        assert run.frames["pods"]["node"].count() == 4
+
+
 def test_explanations_use_and_name_the_profile():
     policy = routed(pinned("batch", "nowhere"), pinned(DEFAULT, "zone-1"))
     placement = k8slab.schedule(Cluster.synthetic(1), equal_pods(None, "batch", None, cpu=10), policy)

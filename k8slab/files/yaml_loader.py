@@ -59,6 +59,8 @@ def load_yaml(text: str, origin: str) -> list[Any]:
         if "nesting depth" in problem:  # Recent versions of libyaml have a limit of their own.
             raise RecursionError from None
         hint = ". If this is a Helm template, render it with `helm template` first." if "{{" in text else ""
+        if text[error.problem_mark.index : error.problem_mark.index + 1] == "\t":
+            hint = ". Indent with spaces, not tabs."
         raise InputError(f"{origin}: not YAML: {problem} {_position(error.problem_mark)}{hint}") from None
     except yaml.reader.ReaderError as error:
         raise InputError(f"{origin}: not YAML: {error.reason} (at offset {error.position})") from None
