@@ -75,8 +75,9 @@ def test_file_must_hold_exactly_one_configuration(documents, message):
 
 @pytest.mark.parametrize(("name", "message"), [("EBSLimits", "is ignored"), ("NodePort", "Did you mean 'NodePorts'")])
 def test_unknown_disabled_plugin_is_ignored_with_a_warning(name, message):
+    profile = {"plugins": {"filter": {"disabled": [{"name": name}]}}}
     with pytest.warns(InputWarning, match=message):
-        found = k8slab.policy_from_configuration({"profiles": [{"plugins": {"filter": {"disabled": [{"name": name}]}}}]})
+        found = k8slab.policy_from_configuration({"profiles": [profile]})
     assert found.arguments() == k8slab.policy_from_configuration({}).arguments()
 
 

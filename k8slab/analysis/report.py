@@ -135,7 +135,11 @@ def _node_order_row(row: Any) -> dict[str, Any]:
 
 
 def _policy(policy: Any) -> dict[str, str]:
-    scores = ", ".join(f"{weight:g} × {score.name}" for score, weight in policy.scores) or "no score"
+    scores = "; ".join(
+        ("" if profile is policy else f"{profile.scheduler_name}: ")
+        + (", ".join(f"{weight:g} × {score.name}" for score, weight in profile.scores) or "no score")
+        for profile in policy.profiles
+    )
     ties = "go to the first node" if policy.ties == "lowest" else "are broken at random"
     return {"name": policy.name, "summary": policy.summary, "scores": scores, "ties": ties}
 

@@ -99,15 +99,18 @@ def compare_command(
       2   an error, or Ctrl-C; finished runs are saved
     """
     from k8slab.experiments.compare import compare
+    from k8slab.policies import as_policy
+    from k8slab.policies.routing import scheduler_names
 
     limits.SEEDS.check(seeds, "--seeds")
     limits.WORKERS.check(workers, "--workers")
-    nodes, pods, recipe = load_inputs(cluster, workload)
+    policies = [as_policy(name) for name in policy or ()]
+    nodes, pods, recipe = load_inputs(cluster, workload, scheduler_names(policies))
     with result_folder(out, COMPARISON_FILES) as output:
         runs = RunLog(output)
         try:
             result = compare(
-                nodes, pods, policy or None, range(seeds),
+                nodes, pods, policies or None, range(seeds),
                 order=order.value, node_order=node_order.value, gpu_model=gpu_model.value,
                 baseline=baseline, workers=workers, on_run=runs.append,
             )

@@ -51,13 +51,16 @@ def schedule_command(
     """
     from k8slab.experiments.orders import arrival_order
     from k8slab.experiments.placement import schedule
+    from k8slab.policies import as_policy
+    from k8slab.policies.routing import scheduler_names
 
-    nodes, pods, _ = load_inputs(cluster, workload)
+    chosen = as_policy(policy)
+    nodes, pods, _ = load_inputs(cluster, workload, scheduler_names([chosen]))
     if out is not None:
         check_output_file(out)
     arrivals = arrival_order(len(pods), seed) if order is Order.shuffled else None
     placement = schedule(
-        nodes, pods, policy, seed=seed, order=arrivals, node_order=node_order.value, gpu_model=gpu_model.value
+        nodes, pods, chosen, seed=seed, order=arrivals, node_order=node_order.value, gpu_model=gpu_model.value
     )
     frame = placement.to_frame()
     if pods.current_nodes is not None:

@@ -38,7 +38,7 @@ def simulate_command(
     policy: Annotated[
         str | None,
         typer.Option(
-            "--policy", "-p", metavar="NAME|FILE",
+            "--policy", "-p", metavar="NAME",
             help="A policy name or a KubeSchedulerConfiguration file. Default: the scenario's.",
         ),
     ] = None,
@@ -47,7 +47,7 @@ def simulate_command(
     ] = None,
     against: Annotated[
         str | None,
-        typer.Option("--against", metavar="NAME|FILE", help="A second policy on the same time, and what differs."),
+        typer.Option("--against", metavar="NAME", help="A second policy or configuration file to compare with."),
     ] = None,
     seeds: Annotated[
         int,
@@ -114,6 +114,8 @@ def simulate_command(
     """
     from k8slab.experiments.scenario import example_scenario, load_scenario, parse_scenario
     from k8slab.experiments.simulation_run import check_table_format
+    from k8slab.policies import as_policy
+    from k8slab.policies.routing import scheduler_names
 
     if example:
         print_file(example_scenario())
@@ -127,12 +129,13 @@ def simulate_command(
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} without --against; wanted a second policy to compare over so many seeds")
     changes: dict[str, Any] = {"until": _span(until), "policy": policy, "seed": seed}
+    second = None if against is None else as_policy(against)
+    if second is not None:
+        changes["schedulers"] = scheduler_names([second])
     if str(scenario) == "-":
         told = parse_scenario(read_text("-", what="the scenario"), "stdin", **changes)
     else:
         told = load_scenario(scenario, **changes)
-    if against is not None:
-        told.simulation.replaced(policy=against)  # a wrong name is told now, not after the first run
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
     names = simulation_files(suffix, store=told.simulation.store is not None, differences=against is not None)
@@ -149,7 +152,7 @@ def simulate_command(
         with saved_on_interrupt(output, f"the frames of the finished run are saved in {out}, without {REPORT}"):
             from k8slab.analysis.simulation_report import render
 
-            other = run.counterfactual(policy=against, seeds=seeds) if against is not None else None
+            other = run.counterfactual(policy=second, seeds=seeds) if against is not None else None
             if other is not None:
                 files["differences"] = output.write_text("differences.csv", csv_text(other.frame))
             with drawing_report():

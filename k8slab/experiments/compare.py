@@ -12,6 +12,7 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab import limits
+from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.comparison import Comparison
@@ -31,6 +32,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.seeds import checked_seeds
 from k8slab.policies import Policy, as_policy, policy_names
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
+from k8slab.policies.routing import count_schedulers, missing_profile_notices
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -113,6 +115,7 @@ def compare(
     check_node_order(node_order)
     check_gpu_model(gpu_model)
     chosen = _policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
+    emit_warnings(notice for one in chosen for notice in missing_profile_notices(one, count_schedulers(workload)))
     all_seeds, reference = checked_seeds(seeds), _baseline(baseline, chosen)
     _check_runnable(cluster, workload, workers)
     total = len(chosen) * len(all_seeds)

@@ -29,6 +29,7 @@ from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.feasibility import GpuModel
 from k8slab.policies.plugins import GpuDevices
+from k8slab.policies.routing import count_schedulers, missing_profile_notices
 
 if TYPE_CHECKING:
     from k8slab.analysis.plots import ComparisonPlots
@@ -104,7 +105,9 @@ class Comparison:
     @property
     def notices(self) -> tuple[Notice, ...]:
         """The parts of the input that were skipped, changed or are not modeled."""
-        return tuple(dict.fromkeys(self.cluster.notices + self.workload.notices))
+        counts = count_schedulers(self.workload)
+        unrouted = [notice for policy in self.policies for notice in missing_profile_notices(policy, counts)]
+        return tuple(dict.fromkeys([*self.cluster.notices, *self.workload.notices, *unrouted]))
 
     @functools.cached_property
     def seed_independent(self) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
 from k8slab.files.inputs import forget_input
 from k8slab.files.text import read_text
+from k8slab.policies.routing import RoutedPolicy
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -119,6 +120,9 @@ def _rebuilt(entry: Mapping[str, Any]) -> Policy:
     from k8slab.policies.policy import check_ties
     from k8slab.policies.sampling import Sampling
 
+    if "profiles" in entry:
+        profiles = [replace(_rebuilt(one), scheduler_name=one["scheduler_name"]) for one in entry["profiles"]]
+        return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
     shipped = _shipped_plugins()
     foreign = [name for name in _plugin_names(entry) if name not in shipped]
     if foreign:

@@ -70,6 +70,7 @@ def load_scenario(path: str | Path, **overrides: Any) -> Scenario:
     """Read a scenario file.
 
     overrides : seed, policy or until that go before what the file says; None leaves the file's
+    schedulers : also load the pending pods of these schedulers, for a comparison with another policy
 
     Raises InputError that names the file, the key and the value for TOML that can't be
     parsed, a key that nothing has (and the nearest that there is), and a value that can't be used.
@@ -88,7 +89,14 @@ def example_scenario() -> str:
     return resources.files("k8slab.experiments").joinpath("example_scenario.toml").read_text(encoding="utf-8")
 
 
-def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None = None, **overrides: Any) -> Scenario:
+def scenario_of(
+    table: Table,
+    source: str = "scenario",
+    *,
+    folder: Path | None = None,
+    schedulers: tuple[str, ...] = (),
+    **overrides: Any,
+) -> Scenario:
     """The scenario of a parsed table; other files that it names are looked for in `folder`."""
     reader = _Reader(source, Path() if folder is None else folder)
     settings = {**table, **{key: value for key, value in overrides.items() if value is not None}}
@@ -96,7 +104,7 @@ def scenario_of(table: Table, source: str = "scenario", *, folder: Path | None =
     # A path in the scenario is relative to the scenario; an override is relative to the working directory.
     base = reader.folder if overrides.get("policy") is None else Path()
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base)
-    reader = replace(reader, schedulers=scheduler_names([chosen]))
+    reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
     cluster, traces = reader.cluster_and_traces(settings)
     parts = [*traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:

@@ -16,6 +16,7 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import manifest as manifests
@@ -32,6 +33,7 @@ from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.policy import check_seed, check_ties
+from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -142,8 +144,10 @@ def what_if(
     [['as it is', 200], ['a third more', 187]]
     """
     check_inputs(cluster, workload)
+    chosen = as_policy(policy)
+    emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
     plan = _Plan.of(
-        cluster, workload, variants, as_policy(policy), check_seed(seed), ties, order, departures,
+        cluster, workload, variants, chosen, check_seed(seed), ties, order, departures,
         check_gpu_model(gpu_model),
     )  # fmt: skip
     if workers is not None and workers < 1:
