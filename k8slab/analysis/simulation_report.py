@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -43,12 +44,13 @@ def render(run: Run, against: Counterfactual | None = None) -> str:
 
 def _facts(run: Run) -> list[tuple[str, str]]:
     metrics = run.metrics
+    requested, _ = metrics["cpu_requested_mean"]
     return [
         ("virtual time", format_duration(run.until_ns)),
         ("nodes", run.nodes_text().removesuffix(" nodes").removesuffix(" node")),
         ("pods that came", f"{metrics['pods_arrived'][0]:,.0f}"),
         ("at a time", f"{metrics['running_mean'][0]:,.0f}"),
-        ("CPU requested", f"{metrics['cpu_requested_mean'][0]:.1f} %"),
+        ("CPU requested", "-" if math.isnan(requested) else f"{requested:.1f} %"),
         ("seed", f"{run.simulation.seed}"),
     ]
 

@@ -266,14 +266,18 @@ class Run:
         value = {name: number for name, (number, _) in self.metrics.items()}
         cut = " before it was interrupted" if self.interrupted else ""
         waited = f"one in a hundred waited {shown(value['pending_p99'], 's')} or longer for a node"
-        if not value["pending_max"] > 0:
+        if not value["pods_arrived"]:
+            return f"No pods arrived in {format_duration(self.until_ns)}{cut}.{self._refused()}"
+        if not value["pending_max"] > 0 and not value["pods_never_placed"]:
             waited = "each found a node in the instant it came"
         never = f"; {value['pods_never_placed']:,.0f} never found one" if value["pods_never_placed"] else ""
+        usage = "No node was ready."
+        if np.isfinite(value["cpu_requested_mean"]):
+            requested, used = (shown(value[f"cpu_{name}_mean"], "percent") for name in ("requested", "used"))
+            usage = f"They requested {requested} of the cores of ready nodes and used {used}."
         return (
             f"In {format_duration(self.until_ns)}{cut} {value['pods_arrived']:,.0f} pods came, "
-            f"{value['running_mean']:,.0f} at a time on the mean; {waited}{never}. They requested "
-            f"{value['cpu_requested_mean']:.1f}\u00a0% of the cores of ready nodes and used "
-            f"{value['cpu_used_mean']:.1f}\u00a0%.{self._refused()}"
+            f"{value['running_mean']:,.0f} at a time on the mean; {waited}{never}. {usage}{self._refused()}"
         )
 
     def _refused(self) -> str:
