@@ -1,4 +1,4 @@
-"""Comparing policies with the current placement of a dump that has no pending pods."""
+"""Comparing policies with the current placement of a dump, and ranking them by node count."""
 
 import io
 import json
@@ -18,6 +18,8 @@ from k8slab.errors import UnknownName
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("undrawn")]
 POLICIES = ["least-allocated", "first-fit"]
+ALLOCATABLE = {"cpu": "3", "memory": "4Gi", "pods": "10"}
+NODES = [{"kind": "Node", "metadata": {"name": name}, "status": {"allocatable": ALLOCATABLE}} for name in "abcd"]
 
 
 def running_pod(name, node, owner):
@@ -33,9 +35,7 @@ def running_pod(name, node, owner):
 @pytest.fixture
 def dump(tmp_path):
     """Four nodes, each with a DaemonSet pod and capacity for two more pods. Four web pods run on three of them."""
-    status = {"allocatable": {"cpu": "3", "memory": "4Gi", "pods": "10"}}
-    items = [{"kind": "Node", "metadata": {"name": name}, "status": status} for name in "abcd"]
-    items += [running_pod(f"agent-{node}", node, "DaemonSet") for node in "abcd"]
+    items = NODES + [running_pod(f"agent-{node}", node, "DaemonSet") for node in "abcd"]
     items += [running_pod(f"web-{index}", node, "ReplicaSet") for index, node in enumerate("bcdd")]
     path = tmp_path / "dump.json"
     path.write_text(json.dumps({"kind": "List", "items": items}))
@@ -91,3 +91,40 @@ def test_every_output_of_the_commands_has_the_current_placement(dump, tmp_path):
 def test_report_lists_each_notice_once(dump):
     inputs = (replace(part, notices=(Notice("kinds", "skipped 2 <Widget>", 2),)) for part in k8slab.read_inputs(dump))
     assert render(k8slab.compare(*inputs, POLICIES, [0])).count("<li>skipped 2 &lt;Widget&gt;</li>") == 1
+
+
+def chart(cpu="1"):
+    """Manifests of a DaemonSet, four web pods and one more pod that requests `cpu`."""
+
+    def controller(kind, name, cpu, **fields):
+        template = {"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu}}}]}}
+        spec = {"template": template, **fields}
+        return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+    items = [
+        controller("DaemonSet", "agent", "1"),
+        controller("Deployment", "web", "1", replicas=4),
+        controller("Deployment", "other", cpu),
+    ]
+    return k8slab.read_inputs({"kind": "List", "items": NODES}, {"kind": "List", "items": items})
+
+
+def test_shuffling_does_not_crowd_out_daemon_pods():
+    result = k8slab.compare(*chart(), "first-fit", progress=False)
+    assert set(result.frame["placed"]) == {9}
+    assert {result.placement("first-fit", seed).placed for seed in result.seeds} == {9}
+
+
+def test_manifest_without_daemons_first_shuffles_all_pods():
+    result = k8slab.compare(*chart(), "first-fit", daemons_first=False, progress=False)
+    assert result.frame["placed"].min() < 9
+    manifest = result.manifest()
+    del manifest["daemons_first"]
+    assert k8slab.rerun(manifest, *chart(), progress=False).content_hash() == result.content_hash()
+
+
+def test_pod_that_fits_nowhere_does_not_hide_the_node_counts():
+    result = k8slab.compare(*chart(cpu="100"), POLICIES, progress=False)
+    assert result.answer().startswith("first-fit uses the fewest nodes, 2 of 4.")
+    assert "Unschedulable pods with first-fit: 1 of 9" in result.answer()
+    assert "4 Insufficient cpu" in render(result)

@@ -52,6 +52,8 @@ def _compare_call(comparison: Comparison) -> str:
     for option, default in (("order", "shuffled"), ("node_order", "given"), ("gpu_model", "devices")):
         if getattr(comparison, option) != default:
             arguments.append(f'{option}="{getattr(comparison, option)}"')
+    if not comparison.daemons_first:
+        arguments.append("daemons_first=False")
     if comparison.departures is not None:
         lines.append("# departures: the array that says when pods leave")
         arguments.append("departures=departures")

@@ -48,7 +48,9 @@ def load_inputs(
     arguments = [_literal(paths) for paths in (cluster, workload) if paths]
     if names != [DEFAULT_SCHEDULER]:
         arguments.append(f"schedulers={names!r}")
-    return nodes, pods, f"cluster, workload = k8slab.read_inputs({', '.join(arguments)})"
+    piped = Path("-") in (*cluster, *(workload or ()))
+    hint = "# '-' is standard input: save that input to a file and put its path here.\n" if piped else ""
+    return nodes, pods, f"{hint}cluster, workload = k8slab.read_inputs({', '.join(arguments)})"
 
 
 def _literal(paths: list[Path]) -> str:

@@ -49,7 +49,7 @@ def schedule_command(
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.orders import arrival_order
+    from k8slab.experiments.orders import order_pods
     from k8slab.experiments.placement import schedule
     from k8slab.policies import as_policy
     from k8slab.policies.routing import scheduler_names
@@ -58,7 +58,7 @@ def schedule_command(
     nodes, pods, _ = load_inputs(cluster, workload, scheduler_names([chosen]))
     if out is not None:
         check_output_file(out)
-    arrivals = arrival_order(len(pods), seed) if order is Order.shuffled else None
+    arrivals = order_pods(pods, order.value, seed)
     placement = schedule(
         nodes, pods, chosen, seed=seed, order=arrivals, node_order=node_order.value, gpu_model=gpu_model.value
     )

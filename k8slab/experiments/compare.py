@@ -47,6 +47,7 @@ def compare(
     seeds: Iterable[int] = range(10),
     *,
     order: str = "shuffled",
+    daemons_first: bool = True,
     node_order: str = "given",
     gpu_model: GpuModel = "devices",
     departures: npt.ArrayLike | None = None,
@@ -72,6 +73,8 @@ def compare(
         Distinct seeds.
     order : {"shuffled", "given"}, default "shuffled"
         Whether each seed shuffles the arrival order or the pods arrive in the order of the workload.
+    daemons_first : bool, default True
+        Whether DaemonSet and static pods arrive before all other pods in a shuffled order.
     node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
         The order of the nodes, by which most policies break ties. "shuffled" draws one order per seed.
     gpu_model : {"devices", "pooled"}, default "devices"
@@ -119,7 +122,7 @@ def compare(
     all_seeds, reference = checked_seeds(seeds), _baseline(baseline, chosen)
     _check_runnable(cluster, workload, workers)
     total = len(chosen) * len(all_seeds)
-    runner = Runner(cluster, workload, _order(order), leave, gpu_model, dict(metrics or {}), total)
+    runner = Runner(cluster, workload, _order(order), daemons_first, leave, gpu_model, dict(metrics or {}), total)
     current = _current_metrics(runner)
     runs: dict[Task, Measurement] = {}
 
@@ -132,7 +135,7 @@ def compare(
             baseline=reference, dominant=dominant_resource(cluster, workload), frame=frame,
             curves=curves_frame(ordered, measured_resources(cluster)),
             timings=frame[["policy", "seed"]].assign(seconds=[run.seconds for run in ordered]),
-            node_order=node_order, gpu_model=gpu_model, current=current,
+            node_order=node_order, gpu_model=gpu_model, current=current, daemons_first=daemons_first,
         )  # fmt: skip
 
     # Seed by seed, so that an interrupted comparison still has paired runs.
@@ -198,7 +201,7 @@ def rerun(
         cluster, workload, manifests.policies(asked, policies), asked["seeds"],
         order=asked["order"], departures=asked.get("departures"), baseline=asked["baseline"],
         node_order=asked.get("node_order", "given"), gpu_model=asked.get("gpu_model", "pooled"),
-        progress=progress, workers=workers, metrics=metrics,
+        daemons_first=asked.get("daemons_first", False), progress=progress, workers=workers, metrics=metrics,
     )
     if result.content_hash() != asked["result"]["sha256"]:
         differing = manifests.differing_versions(asked)

@@ -22,7 +22,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
 from k8slab.experiments.current_placement import CURRENT, current_placement
 from k8slab.experiments.node_order_sensitivity import measure_sensitivity
-from k8slab.experiments.orders import ORDER_RULES, arrival_order, reorder_departures
+from k8slab.experiments.orders import ORDER_RULES, order_pods, reorder_departures
 from k8slab.experiments.placement import Placement, schedule
 from k8slab.experiments.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
 from k8slab.files.csv_writer import csv_text
@@ -51,7 +51,7 @@ class Comparison:
 
     Attributes
     ----------
-    cluster, workload, policies, seeds, order, departures, baseline, node_order, gpu_model
+    cluster, workload, policies, seeds, order, departures, baseline, daemons_first, node_order, gpu_model
         The arguments of `compare`.
     dominant : str
         The resource with the highest ratio of workload requests to cluster capacity.
@@ -79,6 +79,7 @@ class Comparison:
     curves: pd.DataFrame
     timings: pd.DataFrame
     # These defaults also apply to pickles that predate the fields.
+    daemons_first: bool = False
     node_order: str = "given"
     gpu_model: GpuModel = "pooled"
     current: Mapping[str, float] | None = None
@@ -95,12 +96,13 @@ class Comparison:
     def headline(self) -> str:
         """The metric that ranks the policies: the allocation of the dominant resource.
 
-        If all pods fit or already run in the cluster, it is the number of nodes used. Nodes with only DaemonSet
-        and static pods do not count.
+        It is the number of nodes used if all pods fit, if they already run in the cluster, or if the runs differ in
+        node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
         """
-        if self.current is not None or (self.frame["placed"] == self.frame["pods"]).all():
-            return self._node_metric
-        return percent_column(self.dominant, "allocated")
+        frame, allocated, nodes = self.frame, percent_column(self.dominant, "allocated"), self._node_metric
+        only_nodes_differ = not np.ptp(frame[allocated].to_numpy()) and np.ptp(frame[nodes].to_numpy())
+        all_fit = (frame["placed"] == frame["pods"]).all()
+        return nodes if all_fit or only_nodes_differ or self.current is not None else allocated
 
     @property
     def notices(self) -> tuple[Notice, ...]:
@@ -242,7 +244,7 @@ class Comparison:
         if seed not in self.seeds:
             raise UnknownName("seed", seed, map(str, self.seeds), "in this comparison")
         chosen = self.policies[self._names.index(policy)]
-        order = arrival_order(len(self.workload), seed) if self.order == "shuffled" else None
+        order = order_pods(self.workload, self.order, seed, self.daemons_first)
         return schedule(
             self.cluster, self.workload, chosen, seed=seed, order=order, node_order=self.node_order,
             departures=reorder_departures(self.departures, order), gpu_model=self.gpu_model,
@@ -259,6 +261,7 @@ class Comparison:
             "order": self.order,
             "order_rule": ORDER_RULES[self.order] + (_LEAVING if self.departures is not None else ""),
             **({} if self.departures is None else {"departures": self.departures.tolist()}),
+            "daemons_first": self.daemons_first,
             "node_order": self.node_order,
             "gpu_model": self.gpu_model,
             "baseline": self.baseline,

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.domain.columns import Ints
-from k8slab.experiments.orders import arrival_order, order_nodes, reorder_departures
+from k8slab.experiments.orders import order_nodes, order_pods, reorder_departures
 from k8slab.experiments.placement import columns, place_columns
 from k8slab.experiments.placement_metrics import Measurement, Metrics, measure
 from k8slab.experiments.progress import ProgressBar
@@ -46,6 +46,7 @@ class Runner:
     cluster: Cluster
     workload: Workload
     order: str
+    daemons_first: bool
     departures: Ints | None
     gpu_model: GpuModel
     metrics: Metrics
@@ -83,7 +84,7 @@ class Runner:
                 raise _Cancelled
 
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
-        order = arrival_order(len(workload), task.seed) if self.order == "shuffled" else None
+        order = order_pods(workload, self.order, task.seed, self.daemons_first)
         placement = place_columns(
             cluster, workload, task.policy, columns(cluster, workload, order),
             seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=check_cancelled,

@@ -39,8 +39,8 @@ def measure_sensitivity(comparison: Comparison, workers: int | None, progress: b
         if order != comparison.node_order
     ]
     runner = Runner(
-        comparison.cluster, comparison.workload, comparison.order, comparison.departures, comparison.gpu_model,
-        metrics={}, run_count=len(comparison.frame) + len(tasks),
+        comparison.cluster, comparison.workload, comparison.order, comparison.daemons_first, comparison.departures,
+        comparison.gpu_model, metrics={}, run_count=len(comparison.frame) + len(tasks),
     )  # fmt: skip
     values = {(name, comparison.node_order): float(value) for name, value in first[metric].items()}
     with progress_bar("checking node orders", len(tasks), show=progress) as bar:

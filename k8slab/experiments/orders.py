@@ -6,13 +6,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
 from k8slab.domain.resources import PODS
 from k8slab.errors import UnknownName
 
 if TYPE_CHECKING:
-    from k8slab.datasets import Cluster
+    from k8slab.datasets import Cluster, Workload
 
 ORDER_RULES: Final = {
     "shuffled": "each seed shuffles the arrival order, identically for all policies, and breaks random ties",
@@ -24,6 +25,23 @@ NODE_ORDERS: Final = ("given", "shuffled", "smallest-first", "largest-first")
 def arrival_order(pods: int, seed: int) -> Ints:
     """int64[P]: the workload's rows in the order in which they arrive with this seed."""
     return _permutation(pods, np.random.SeedSequence(seed))
+
+
+def order_pods(workload: Workload, order: str, seed: int, daemons_first: bool = True) -> Ints | None:
+    """int64[P]: the arrival order for one of ORDER_RULES; None for the order of the workload.
+
+    A DaemonSet pod fits only one node. If it arrived late, a packing policy would already have filled that node.
+    """
+    if order == "given":
+        return None
+    rows = arrival_order(len(workload), seed)
+    return rows[np.argsort(~is_per_node(workload)[rows], kind="stable")] if daemons_first else rows
+
+
+def is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:
+    """bool[P]: which pods are DaemonSet pods or static pods."""
+    by_spec = [spec.owner is not None and spec.owner.kind in ("DaemonSet", "Node") for spec in pods.specs.values]
+    return np.array([*by_spec, False])[pods.specs.codes]
 
 
 def _permutation(count: int, entropy: np.random.SeedSequence) -> Ints:

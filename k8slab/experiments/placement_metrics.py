@@ -15,6 +15,7 @@ from k8slab.analysis.utilization import stranded_amounts
 from k8slab.domain.columns import Ints, to_read
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, K8slabError, PluginError
+from k8slab.experiments.orders import is_per_node
 from k8slab.experiments.placement import Placement
 from k8slab.kernels import utilization as kernels
 
@@ -144,7 +145,7 @@ def _consolidation(placement: Placement) -> dict[str, float]:
     A DaemonSet puts a pod on every node, which makes `nodes_used` the same for all policies.
     """
     cluster, workload = placement.cluster, placement.workload
-    per_node = np.concatenate([_is_per_node(pods) for pods in (cluster.bound, workload) if pods is not None])
+    per_node = np.concatenate([is_per_node(pods) for pods in (cluster.bound, workload) if pods is not None])
     if not per_node.any() and workload.current_nodes is None:
         return {}
     rows = np.concatenate([placement.bound_rows_at_end, placement.rows_at_end])
@@ -152,12 +153,6 @@ def _consolidation(placement: Placement) -> dict[str, float]:
     capacity = cluster.allocatable[cluster.schema.index(dominant_resource(cluster, workload))]
     idle = int(capacity.sum() - capacity[used].sum()) / max(int(capacity.sum()), 1)
     return {"workload_nodes": len(used), "idle_node_capacity_percent": round(100.0 * idle, 6)}
-
-
-def _is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:
-    """bool[P]: which pods are DaemonSet pods or static pods."""
-    by_spec = [spec.owner is not None and spec.owner.kind in ("DaemonSet", "Node") for spec in pods.specs.values]
-    return np.array([*by_spec, False])[pods.specs.codes]
 
 
 def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, tightest: int) -> Floats:

@@ -20,7 +20,6 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import manifest as manifests
-from k8slab.experiments.compare import measured_row
 from k8slab.experiments.placement import (
     Placement,
     check_inputs,
@@ -29,6 +28,7 @@ from k8slab.experiments.placement import (
     columns,
     place_columns,
 )
+from k8slab.experiments.placement_metrics import measured_row
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
