@@ -79,6 +79,8 @@ LIVE_WEB = controller(replicas=2, status={"replicas": 2})
         (controller(replicas=None), 1),
         (controller(replicas=0), 0),
         (controller(paused=True), 0),
+        (controller(paused=True, status={"observedGeneration": 1}), 0),
+        (controller(status={"conditions": [{"type": "ReplicaFailure", "status": "True"}]}), 0),
         ({**controller(replicas=2), "apiVersion": "extensions/v1beta1"}, 2),
         (controller("ReplicaSet", replicas=3), 3),
         (controller("ReplicationController", replicas=3), 3),
@@ -153,6 +155,12 @@ def test_manifest_applied_over_a_dump(live, manifest, kept, created):
     assert (len(names(cluster.bound)), len(workload) - 1) == (kept, created)
 
 
+def test_manifest_keeps_the_status_of_a_live_budget():
+    budget = make("PodDisruptionBudget", "web", {"minAvailable": 1})
+    cluster, _ = read_inputs([*NODES, {**budget, "status": {"disruptionsAllowed": 2}}], [budget, pod()])
+    assert cluster.objects.budgets[0].allowed == 2
+
+
 def test_injected_sidecar_is_not_a_template_change():
     meshed = running("web-abc-x")
     meshed["spec"]["containers"].append({"name": "proxy", "image": "proxy:1"})
@@ -184,7 +192,8 @@ def test_pod_manifest_replaces_a_running_pod_only_if_it_differs():
     [
         [controller(replicas=10**9)],
         [controller("Job", parallelism=10**30)],
-        [controller("StatefulSet", f"db{n}", replicas=10**7) for n in range(11)],
+        [controller(name=f"web{n}", replicas=10**7) for n in range(11)],
+        [controller("StatefulSet", replicas=10**7)],
     ],
 )
 def test_too_many_replicas_are_refused_before_expansion(manifests):

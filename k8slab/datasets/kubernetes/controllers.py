@@ -59,6 +59,8 @@ class _Expansion:
         if not plans:
             return pods
         limits.PODS.check(sum(plan.replicas for plan in plans), f"{self._dump.origin}, all controllers")
+        distinct = sum(plan.replicas for plan in plans if _has_distinct_pods(plan.controller))
+        limits.DISTINCT_PODS.check(distinct, self._dump.origin)
         pods = [pod for pod in pods if pod not in self._deleted]
         for pod in pods:
             self._used_names[pod.namespace].add(pod.name)
@@ -120,7 +122,7 @@ class _Expansion:
         return self._delete(pods, surplus, "scaled-down", controller)
 
     def _roll_out(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> list[ApiObject]:
-        if controller.previous:
+        if controller.previous and controller.kind != "Job":  # The API server adds labels to a Job's template.
             changed = [] if templates.same_template(template, templates.template_pod(controller.previous)) else pods
         else:
             changed = [pod for pod in pods if not templates.matches_template(pod, template)]
@@ -169,7 +171,7 @@ class _Expansion:
         if not job.spec.flag("manualSelector"):
             pod = with_metadata(pod, {"job-name": job.name, "batch.kubernetes.io/job-name": job.name})
         names = self._new_names(pod, missing)
-        if job.spec.text("completionMode") != "Indexed":
+        if not _has_distinct_pods(job):
             yield replace(pod, replica_names=names)
             return
         active = {one.labels.get(_JOB_INDEX) for one in plan.kept}
@@ -196,6 +198,11 @@ class _Expansion:
         names = tuple(islice((name for index in count() if (name := f"{prefix}-{index}") not in used), number))
         used.update(names)
         return names
+
+
+def _has_distinct_pods(controller: ApiObject) -> bool:
+    """Return whether a controller's pods differ in more than their names."""
+    return controller.kind in ("StatefulSet", "DaemonSet") or controller.spec.text("completionMode") == "Indexed"
 
 
 def _revision(plan: _Plan, label: str) -> str:

@@ -134,10 +134,13 @@ class Dump:
         if old.content == new.content and not copied:
             objects[new.full_name] = replace(old, in_workload=in_workload)
             return
-        self.report.add("replaced", new.title)
         if new.is_live and not old.is_live and old.in_workload >= new.in_workload:
             old, new = new, old
         content, previous = new.content, old.previous or (old if old.is_live else None)
+        if not (previous and "template" in new.spec.content):  # Expansion reports what happens to a live controller.
+            self.report.add("replaced", new.title)
+        if new.kind in ("Node", "PodDisruptionBudget") and not new.status.content:
+            content = {**content, "status": old.status.content}
         if previous and "replicas" in old.spec.content:
             # As with kubectl apply, a manifest that leaves replicas to an autoscaler keeps the live count.
             kept = {key: old.spec.get(key) for key in ("replicas", "selector", "template") if new.spec.get(key) is None}

@@ -116,6 +116,10 @@ class ApiObject:
         return self.name if self.kind in _WITHOUT_NAMESPACE else f"{self.namespace}/{self.name}"
 
     def __str__(self) -> str:
+        return self._location
+
+    @cached_property
+    def _location(self) -> str:
         return f"{self.origin}: {self.title}" if self.origin else self.title
 
     @cached_property
@@ -168,7 +172,7 @@ class Fields:
 
     def where(self, key: str) -> str:
         """Object and path of a field, for messages."""
-        return f"{self.whose}: " + f"{self.path}.{key}".removeprefix(".")
+        return f"{self.whose}: {self.path.removeprefix('.')}.{key}" if self.path else f"{self.whose}: {key}"
 
     def get(self, key: str) -> Any:
         """A value as it is, None where there is none."""

@@ -18,12 +18,14 @@ def inactive_reason(controller: ApiObject, pods: list[ApiObject]) -> str:
         return "being deleted"
     if not controller.spec.inside("template", "spec").content:
         return "no pod template"
-    if controller.kind == "Deployment" and controller.spec.flag("paused") and not (pods or controller.is_live):
+    live = controller.previous or controller
+    if controller.kind == "Deployment" and controller.spec.flag("paused") and not (pods or live.status.get("replicas")):
         return "paused"
+    if controller.previous is None and _has_condition(controller, "ReplicaFailure"):
+        return "its status reports ReplicaFailure"
     if controller.kind != "Job":
         return ""
-    conditions = (controller.previous or controller).status.items("conditions")
-    if any(one.text("type") in _JOB_ENDED and one.get("status") in ("True", True) for one in conditions):
+    if _has_condition(live, *_JOB_ENDED):
         return "finished"
     return "suspended" if controller.spec.flag("suspend") else ""
 
@@ -49,6 +51,11 @@ def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
     if job.spec.get("completions") is None:
         return 0 if succeeded else parallelism
     return max(0, min(parallelism, job.spec.whole("completions", 0, _INT32) - succeeded))
+
+
+def _has_condition(controller: ApiObject, *types: str) -> bool:
+    conditions = controller.status.items("conditions")
+    return any(one.text("type") in types and one.get("status") in ("True", True) for one in conditions)
 
 
 def _replica_count(spec: Fields, key: str) -> int:

@@ -74,6 +74,9 @@ def _read_folder(folder: Path, report: Report) -> Iterator[tuple[str, Iterable[I
     for parent, folders, names in os.walk(folder, onerror=_unreadable):
         if "Chart.yaml" in names and "templates" in folders:
             raise InputError(f"{parent} is a Helm chart. {_RENDER}")
+        if "manifest.json" in names and "report.html" in names:
+            names.remove("manifest.json")  # The result of an earlier run, which this run may replace.
+            report.add("other-document", f"{Path(parent).name}/manifest.json")
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         links = [name for name in folders if Path(parent, name).is_symlink()]
         report.add("other-file", "links to folders", len(links))
