@@ -26,6 +26,7 @@ from tests.strategies import examples
 from tests.support.unschedulable_pods import (
     APPS,
     HOSTNAME,
+    KEYS,
     LARGE_CASES,
     LARGE_IDS,
     ZONE,
