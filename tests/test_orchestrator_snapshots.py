@@ -196,7 +196,7 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
     # Who asks whom, or what is read off the state by whoever comes to lead; no VPA sizes workloads live.
     assert vars(live.workloads).keys() - parts["workloads"].keys() == {
         "_state", "_sink", "_intents", "_again", "_born", "_dirty", "_members", "_gone", "_refused", "_retry_ns",
-        "_seen", "_setbacks", "_sized",
+        "_seen", "_setbacks", "_sized", "daemon_filter",
     }  # fmt: skip
 
 

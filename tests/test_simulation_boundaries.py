@@ -158,12 +158,14 @@ def test_pod_stays_pending_after_the_last_node_is_removed():
 
 
 @pytest.mark.parametrize("kind", [sim.Deployment, sim.StatefulSet, sim.DaemonSet, None])
-def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(kind):
+@pytest.mark.parametrize("store", [None, sim.Store()])
+def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(kind, store):
     taint = {"key": "evict", "effect": "NoExecute"}
     tolerations = [{**taint, "operator": "Exists", "tolerationSeconds": 0}]
     cluster = dump(1, running=kind is None, pod_spec={"tolerations": tolerations}, taints=[taint])
     parts = [] if kind is None else [kind("web", SMALL, tolerations=("evict:NoExecute@0",))]
-    assert Simulation(cluster, parts, health=sim.Health(pod_grace=0)).run("10s").metrics["pods_evicted"][0] == 11
+    run = Simulation(cluster, parts, health=sim.Health(pod_grace=0), store=store).run(10.5)
+    assert run.metrics["pods_evicted"][0] == 11
 
 
 @pytest.mark.parametrize(

@@ -372,9 +372,7 @@ class NodeLifecycleController:
                 )
             timer = known[case]
             if timer is not None:
-                if timer.fires_ns == came[pod] == self._evicted_ns == now_ns:
-                    timer = EvictionTimer(now_ns, now_ns + REPEAT_EVICTION_NS)
-                timers[pod] = timer
+                timers[pod] = timer = self._paced(timer, came[pod])
                 if timer != before.get(pod):
                     groups.setdefault(timer, []).append(pod)
         self._timers[row] = timers
@@ -382,6 +380,12 @@ class NodeLifecycleController:
             self._numbers += 1
             entry = (timer.fires_ns, self._numbers, row, timer, np.array(group, dtype=np.int64))
             heapq.heappush(self._due, entry)
+
+    def _paced(self, timer: EvictionTimer, bound_ns: int) -> EvictionTimer:
+        """Delay the eviction of a pod that was bound since the last eviction; see REPEAT_EVICTION_NS."""
+        if self._evicted_ns is None or bound_ns < self._evicted_ns:
+            return timer
+        return EvictionTimer(timer.created_ns, max(timer.fires_ns, self._evicted_ns + REPEAT_EVICTION_NS))
 
     def _fire(self, now_ns: int) -> None:
         while self._due and self._due[0][0] <= now_ns:
