@@ -7,6 +7,7 @@ called), and under `if TYPE_CHECKING` (never loaded, so it costs nothing and bin
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -370,3 +371,8 @@ repr(run), run.metrics, [run.frames[name] for name in run.frames]
 print([name for name in sys.modules if name.startswith("matplotlib")][:1])
 """
     assert python(code) == "[]"
+
+
+def test_test_files_do_not_import_each_other():
+    pattern = re.compile(r"^\s*(from|import) tests\b.*\btest_", re.MULTILINE)
+    assert [file for file in ROOT.glob("tests/**/*.py") if pattern.search(file.read_text(encoding="utf-8"))] == []
