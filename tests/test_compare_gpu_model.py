@@ -1,10 +1,13 @@
 """The GPU model in comparisons, manifests, reports and the command line."""
 
+from dataclasses import replace
+
 import pytest
 from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
+from k8slab.policies.plugins import GpuDevices
 
 # Two GPUs hold 1,800 milli-GPUs as a pool, but only one share of 600 each.
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [8], "memory": ["8Gi"], "gpu": [2]})
@@ -44,3 +47,12 @@ def test_commands_use_the_gpu_model_and_the_report_names_it(flags, model, placed
     assert f"placed {placed} of 3" in CliRunner().invoke(app, ["schedule", *options]).stderr
     assert f"places {placed} of 3" in CliRunner().invoke(app, ["compare", *options, "-s", "1"]).stdout
     assert f"GPU model: {model}." in (tmp_path / "report" / "report.html").read_text(encoding="utf-8")
+
+
+@pytest.mark.filterwarnings("error")
+def test_manifest_of_an_uncompiled_device_filter_reruns_without_a_warning():
+    cluster, workload = k8slab.datasets.openb()
+    result = k8slab.compare(cluster, workload, k8slab.policy("first-fit").with_filter(GpuDevices()), [0])
+    stored = replace(result, frame=result.frame.assign(path="stepwise"))
+    assert stored.content_hash() != result.content_hash()
+    assert k8slab.rerun(stored.manifest(), cluster, workload).content_hash() == result.content_hash()

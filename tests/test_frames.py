@@ -150,6 +150,7 @@ def public_frames() -> Mapping[str, Any]:
         "diff": placement.diff(other).frame,
         "comparison.frame": comparison.frame,
         "comparison.curves": comparison.curves,
+        "comparison.node_order_sensitivity": comparison.node_order_sensitivity(),
         "comparison.timings": comparison.timings,
         "comparison.summary": comparison.summary(),
         "comparison.differences": comparison.differences(),

@@ -194,7 +194,7 @@ def test_heatmap_of_many_nodes_means_several() -> None:
     ax = k8slab.schedule(cluster, k8slab.Workload.synthetic(500, cluster=cluster), "first-fit").plot.heatmap()
     (mesh,) = [drawn for drawn in ax.collections if isinstance(drawn, QuadMesh)]
     assert mesh.get_array().shape == (2, 160)
-    assert any("A column is up to 7 nodes." in text for text in texts(ax))
+    assert any("Each column averages up to 7 nodes." in text for text in texts(ax))
 
 
 def test_distribution_steps_at_each_nodes_value() -> None:

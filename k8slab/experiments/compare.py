@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,7 +31,7 @@ from k8slab.experiments.placement_metrics import (
 )
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.seeds import checked_seeds
-from k8slab.policies import Policy, as_policy, policy_names
+from k8slab.policies import Policy, as_policy, gpu_policy_names, policy_names
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 
@@ -203,11 +204,20 @@ def rerun(
         node_order=asked.get("node_order", "given"), gpu_model=asked.get("gpu_model", "pooled"),
         daemons_first=asked.get("daemons_first", False), progress=progress, workers=workers, metrics=metrics,
     )
-    if result.content_hash() != asked["result"]["sha256"]:
+    if not _has_hash(result, asked["result"]["sha256"]):
         differing = manifests.differing_versions(asked)
         reason = f"versions differ: {', '.join(differing)}" if differing else "the versions are the same"
         warnings.warn(f"the result is not the one of the manifest; {reason}", RuntimeWarning, stacklevel=2)
     return result
+
+
+def _has_hash(result: Comparison, sha256: str) -> bool:
+    """The hash covers the `path` column, and older manifests record "stepwise" for a GpuDevices filter of the user."""
+    if result.content_hash() == sha256:
+        return True
+    names = {policy.name for policy in result.policies if "GpuDevices" in policy.plugin_names} - {*gpu_policy_names()}
+    paths = result.frame["path"].mask(result.frame["policy"].isin(names), "stepwise")
+    return replace(result, frame=result.frame.assign(path=paths)).content_hash() == sha256
 
 
 def _current_metrics(runner: Runner) -> dict[str, float] | None:
