@@ -176,9 +176,10 @@ def test_stateful_set_rollout_respects_partition():
     assert (names(cluster.bound), names(workload)) == (["web-0"], ["web-1"])
 
 
-def test_dump_taken_during_a_rollout_keeps_all_pods():
+@pytest.mark.parametrize("deployment", [LIVE_WEB, controller(replicas=2)], ids=["live", "trimmed"])
+def test_dump_taken_during_a_rollout_keeps_all_pods(deployment):
     surge = running("web-def-z", owner=("ReplicaSet", "web-def"), cpu="2")
-    assert len(Cluster.from_kubernetes([*NODES, LIVE_WEB, *WEB_PODS, surge]).bound) == 3
+    assert len(Cluster.from_kubernetes([*NODES, deployment, *WEB_PODS, surge]).bound) == 3
 
 
 def test_pod_manifest_replaces_a_running_pod_only_if_it_differs():

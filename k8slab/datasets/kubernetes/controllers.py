@@ -89,7 +89,9 @@ class _Expansion:
                 self._report.add("inactive", f"{controller.title} ({reason})")
             return None
         template = templates.template_pod(controller)
-        is_applied = not controller.is_live or controller.previous is not None
+        # A controller listed in one file with its pods is part of a dump, even if its metadata was trimmed.
+        with_its_pods = any(pod.file_start == controller.file_start for pod in pods)
+        is_applied = controller.previous is not None or not (controller.is_live or with_its_pods)
         kept = [pod for pod in pods if not is_finished(pod) and not pod.metadata.get("deletionTimestamp")]
         if controller.kind == "DaemonSet":
             replicas = len(templates.daemon_nodes(template, self._nodes))
@@ -104,8 +106,9 @@ class _Expansion:
                 replicas = max(replicas, len(kept))
         if is_applied:
             kept = self._roll_out(controller, template, self._scale_down(controller, kept, replicas))
-        elif kept and kept[0].origin != controller.origin and not templates.matches_template(kept[0], template):
-            self._report.add("not-rolled-out", f"{controller.title} (a live object, not a manifest)", len(kept))
+        elif kept and not (controller.is_live and with_its_pods) and not templates.matches_template(kept[0], template):
+            reason = "in one file with its pods" if with_its_pods else "a live object, not a manifest"
+            self._report.add("not-rolled-out", f"{controller.title} ({reason})", len(kept))
         if not replicas and not pods and (is_applied or controller.kind == "DaemonSet"):
             reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
             self._report.add("inactive", f"{controller.title} ({reason})")

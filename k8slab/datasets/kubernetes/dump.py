@@ -89,10 +89,10 @@ class Dump:
                 first = number if first is None else first
                 if self._skip_kind(item):
                     continue
-                one = _named(ApiObject(item.kind, item.content, number, file_name, in_workload))
+                one = _named(ApiObject(item.kind, item.content, number, file_name, in_workload, first))
                 if in_cluster or one.kind != "Node":
                     check_spelling(one, self.report)
-                    self._merge(one, first)
+                    self._merge(one)
                 elif one.name not in self._objects["Node"]:
                     self.report.add("workload-node", one.name)
 
@@ -122,12 +122,12 @@ class Dump:
         self.report.add("unused-kind" if name in _UNUSED_KINDS else "unknown-kind", name)
         return True
 
-    def _merge(self, new: ApiObject, first_of_file: int) -> None:
+    def _merge(self, new: ApiObject) -> None:
         objects = self._objects[new.kind]
         old = objects.setdefault(new.full_name, new)
         if old is new:
             return
-        copied = old.number >= first_of_file and not new.has_uid and old.is_live == new.is_live
+        copied = old.file_start == new.file_start and not new.has_uid and old.is_live == new.is_live
         if copied and new.kind in ("Node", "Pod"):
             raise InputError(f"{new} stands twice. Give each {new.kind} its own name.")
         in_workload = old.in_workload or new.in_workload

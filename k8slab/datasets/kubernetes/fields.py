@@ -47,6 +47,8 @@ class ApiObject:
         The file that it came from, for messages.
     in_workload : bool
         Whether it was given as part of the workload, and not only of the cluster.
+    file_start : int
+        The position of the first object of its file, which identifies the file.
     previous : ApiObject, optional
         The live object of the same name that this one is applied over.
     controller : ApiObject, optional
@@ -60,6 +62,7 @@ class ApiObject:
     number: int = 0
     origin: str = ""
     in_workload: bool = True
+    file_start: int = 0
     previous: ApiObject | None = None
     controller: ApiObject | None = None
     replica_names: tuple[str, ...] = ()
