@@ -11,7 +11,7 @@ import pytest
 import k8slab
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
 from k8slab.experiments.scenario import scenario_of
 from k8slab.simulation.arrivals import Poisson
 from k8slab.simulation.autoscalers import (
@@ -90,7 +90,8 @@ def test_metrics_of_all_kinds():
 
 def test_a_container_that_is_not_there_is_a_condition():
     metric = Metric(kind="ContainerResource", container="sidecar", utilization=50)
-    done = run([HorizontalAutoscaler("web", metrics=[metric])], until="10m")
+    with pytest.warns(InputWarning, match="container 'sidecar' will report no metrics"):
+        done = run([HorizontalAutoscaler("web", metrics=[metric])], until="10m")
     assert done.frames.scaling["active"].tolist() == ["FailedGetContainerResourceMetric"]
     assert steps(done) == []
 

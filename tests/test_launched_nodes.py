@@ -5,6 +5,7 @@ import pytest
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputWarning
 from k8slab.experiments.scenario import scenario_of
+from k8slab.simulation import InstanceCatalogue
 
 TYPES = ["general-2", "general-4", "general-8"]
 pytestmark = pytest.mark.parametrize("kind", ["cluster", "karpenter"])
@@ -30,6 +31,13 @@ def test_autoscaler_starts_from_zero_nodes(kind, tables):
     result = run(kind, **tables)
     assert outcome(result) == (1, 0)
     assert result.nodes_text() == "0 to 1 nodes"
+
+
+def test_first_node_can_be_a_gpu_node(kind):
+    machine = next(name for name, one in InstanceCatalogue.example().items() if one.amounts().get("nvidia.com/gpu"))
+    options = {"groups": [{"name": "gpu", "instance_type": machine}]} if kind == "cluster" else {}
+    trainer = {"name": "train", "requests": {"cpu": 1, "nvidia.com/gpu": 1}, "tolerations": ["nvidia.com/gpu"]}
+    assert outcome(run(kind, deployment=[trainer], autoscaler=[{"kind": kind, **options}])) == (1, 0)
 
 
 def test_synthetic_stream_runs_without_initial_nodes(kind):

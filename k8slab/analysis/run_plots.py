@@ -61,8 +61,9 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
     longer = waited[waited > 0]
     share = 100.0 * np.arange(len(longer), 0, -1) / len(waited)
     if len(longer):
-        ax.step(longer, share, where="post", color=style.ACCENT, linewidth=1.7)
+        ax.step(longer, share, where="post", color=style.ACCENT, linewidth=1.7, marker="o" if len(longer) == 1 else "")
         ax.set(xscale="log", yscale="log")
+        ax.set_ylim(top=min(ax.get_ylim()[1], 150))
         for axis in (ax.xaxis, ax.yaxis):
             style.thousands(axis)
             axis.set_minor_formatter(NullFormatter())

@@ -68,6 +68,8 @@ def _sections(run: Run) -> list[dict[str, Any]]:
             "figures": [picture(lambda ax: run_plots.utilization(run, ax), 3.8, "utilization over time")],
         },
     ]
+    if math.isnan(run.metrics["cpu_requested_mean"][0]):
+        sections[-1] |= {"text": "No node was ready during the run, so utilization is undefined.", "figures": []}
     if run.metrics["pending_max"][0] > 0:
         sections.append(
             {

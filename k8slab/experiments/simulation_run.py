@@ -292,7 +292,7 @@ class Run:
 
     def nodes_text(self) -> str:
         """How many nodes there were, for people: "200 nodes", or "2 to 41 nodes" where they came and went."""
-        if "cloud" not in self._world.parts:
+        if "cloud" not in self._world.parts or not self._world.state.node_count:
             return counted(self._world.state.node_count, "node")
         ready = self._history.ready_nodes
         counts = ready.value_at(np.unique(np.append(0, ready.at_ns)))
