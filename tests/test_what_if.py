@@ -57,6 +57,7 @@ def test_a_replay_knows_who_had_to_go() -> None:
 
 
 @pytest.mark.skipif(not DUMPS.is_dir(), reason="the sample dumps are not part of the project")
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_on_a_sample_dump_taints_are_a_switch_and_resources_a_dial() -> None:
     dump = DUMPS / "medium-kubectl-nodes-pods.json.gz"
     cluster, workload = k8slab.Cluster.from_kubernetes(dump), k8slab.Workload.from_kubernetes(dump, "all")
