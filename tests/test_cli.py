@@ -314,8 +314,8 @@ def test_stdout_that_cannot_be_written_is_one_error(inputs: list[str], command: 
     assert "Exception ignored" not in done.stderr
 
 
-def test_a_folder_is_no_table(inputs: list[str], tmp_path: Path) -> None:
-    fails("schedule", *inputs[:2], "--workload", str(tmp_path), message="it is a folder; wanted a file")
+def test_an_empty_folder_is_refused(inputs: list[str], tmp_path: Path) -> None:
+    fails("schedule", *inputs[:2], "--workload", str(tmp_path), message="no pods to place in it")
 
 
 def test_ctrl_c_while_the_report_is_drawn_says_what_is_saved(

@@ -41,12 +41,12 @@ def node_order_note(comparison: Comparison) -> str:
     )
 
 
-def current_placement_note(comparison: Comparison) -> str:
-    """Explain the comparison with the current placement; empty if there is none."""
-    if comparison.current is None:
+def node_count_note(comparison: Comparison) -> str:
+    """Explain a ranking by workload nodes; empty for other rankings."""
+    if comparison.headline != "workload_nodes":
         return ""
-    return (
-        "Each policy placed the movable running pods again; the other pods kept their nodes. Workload nodes are nodes "
-        "with a pod other than DaemonSet and static pods. Fewer nodes leave less headroom for failures, and policies "
-        "that score only resources ignore soft constraints such as preferred spreading."
+    replaced = "Each policy placed the movable running pods again; the other pods kept their nodes. "
+    return (replaced if comparison.current is not None else "") + (
+        "Workload nodes are nodes with a pod other than DaemonSet and static pods. Fewer nodes leave less headroom for "
+        "failures, and policies that score only resources ignore soft constraints such as preferred spreading."
     )

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis import style
-from k8slab.analysis.comparison_notes import current_placement_note, gpu_model_note, node_order_note
+from k8slab.analysis.comparison_notes import gpu_model_note, node_count_note, node_order_note
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.page import template
@@ -37,7 +37,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         answer=comparison.answer(),
         facts=_facts(comparison),
         notices=comparison.notices,
-        notes=[note(comparison) for note in (current_placement_note, gpu_model_note, node_order_note)],
+        notes=[note(comparison) for note in (node_count_note, gpu_model_note, node_order_note)],
         method=_method(comparison),
         order_rule=style.sentence(manifest["order_rule"]),
         baseline=comparison.baseline,
