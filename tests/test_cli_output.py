@@ -22,6 +22,7 @@ from tests.support.folders import contents, file_size_limit
 from tests.support.paths import ROOT
 
 SCENARIO = 'until = "5m"\n[cluster]\nfile = "nodes.csv"\n[[trace]]\nfile = "pods.csv"\n'
+DEPLOYMENT = '[[deployment]]\nname = "web"\nreplicas = 1\nrequests = {cpu = "1"}\n'
 INPUTS = ("--cluster", "nodes.csv", "--workload", "pods.csv", "-p", "best-fit")
 COMPARE = ("compare", *INPUTS, "-s", "2")
 SIMULATE = ("simulate", "s.toml")
@@ -83,7 +84,7 @@ def test_simulate_protects_parquet_inputs_catalogues_and_the_scenario():
     Path("node_groups.csv").write_text("name,cpu,memory,price_per_hour\nsmall,4,8Gi,1\n")
     Path("s.toml").write_text(
         '[[autoscaler]]\nkind = "cluster"\ncatalogue = "node_groups.csv"\n'
-        'groups = [{name = "g", instance_type = "small", initial = 1, max_size = 2}]\n'
+        'groups = [{name = "g", instance_type = "small", initial = 1, max_size = 2}]\n' + DEPLOYMENT
     )
     Path("pods.csv").unlink()
     Path("nodes.csv").unlink()
@@ -92,7 +93,7 @@ def test_simulate_protects_parquet_inputs_catalogues_and_the_scenario():
 
 @pytest.mark.usefixtures("must_not_run")
 def test_simulate_keeps_tables_that_belong_to_another_scenario():
-    Path("s.toml").write_text('until = "5m"\n[cluster]\nnodes = 2\n')
+    Path("s.toml").write_text('until = "5m"\n[cluster]\nnodes = 2\n' + DEPLOYMENT)
     assert "'pods.csv': it exists and is not part of an earlier result" in error_of(*SIMULATE, "-o", ".")
 
 
@@ -126,11 +127,17 @@ def test_rerun_can_be_saved_over_its_manifest():
     assert contents(Path()) == before
 
 
-@pytest.mark.usefixtures("must_not_run")
-def test_missing_pyarrow_is_reported_before_the_run(monkeypatch):
-    monkeypatch.setitem(sys.modules, "pyarrow", None)
-    monkeypatch.setitem(sys.modules, "fastparquet", None)
-    assert "needs pyarrow" in error_of(*SIMULATE, "--parquet")
+@pytest.mark.long
+def test_missing_pyarrow_is_reported_before_the_run():
+    # A new process, because pandas looks for pyarrow when it is imported.
+    code = (
+        "import sys; sys.modules.update(pyarrow=None, fastparquet=None)\n"
+        "import k8slab.cli; del k8slab.Simulation.run; k8slab.cli.main()"
+    )
+    done = subprocess.run([sys.executable, "-c", code, *SIMULATE, "--parquet"], capture_output=True, text=True)
+    assert done.returncode == 2
+    assert done.stderr.startswith("error: Parquet output needs pyarrow")
+    assert not Path("simulation").exists()
 
 
 @pytest.mark.parametrize("command", [COMPARE, SIMULATE, REPRODUCE])
