@@ -187,7 +187,7 @@ def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
         pd.DataFrame({"trace": ["default"], "seed": [1]}).to_csv(tmp_path / f"{name}.csv.gz", index=False)
     with pytest.raises(InputError, match=r"allocation\.csv\.gz: no column 'policy'\. Found: trace, seed"):
         small(folder, tmp_path / "out", published=tmp_path)
-    (tmp_path / "allocation.csv.gz").write_text("no gzip")
+    (tmp_path / "allocation.csv.gz").write_bytes(b"\x1f\x8b truncated")
     with pytest.raises(InputError, match="cannot read the published values"):
         small(folder, tmp_path / "out", published=tmp_path)
 

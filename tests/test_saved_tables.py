@@ -106,3 +106,11 @@ def test_failed_save_keeps_the_previous_data_set(tmp_path, make):
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
     assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before
+
+
+def test_total_row_added_to_a_saved_table_is_skipped(tmp_path):
+    file = tmp_path / "p.csv"
+    pods_named(["a", "b"]).save(file)
+    file.write_text(file.read_text() + f"  \nTotal,2000,{2**31},,0,,,3\n")
+    with pytest.warns(InputWarning, match="1 total row: line 5"):
+        assert list(Workload.load(file).names) == ["a", "b"]

@@ -113,6 +113,11 @@ def test_other_cells_decide_the_decimal_mark(file):
     assert pods.requests.tolist() == [[1500, 1024 * 10**9, 1, 0], [500, 8 * 10**9, 1, 2000]]
 
 
+def test_point_that_may_group_thousands_is_refused(file):
+    with pytest.raises(InputError, match=r"line 2, column priority: '1\.000' is ambiguous"):
+        Workload.load(file("pod;cpu;memory;priority\na;1;1.5Gi;1.000\n"))
+
+
 def test_counts_repeat_rows(file):
     with pytest.warns(InputWarning, match="1 row with Replicas 0"):
         pods = Workload.load(file("pod,cpu,memory,Replicas\nweb,1,1Gi,2\nold,2,1Gi,0\ndb,3,1Gi,\n"))

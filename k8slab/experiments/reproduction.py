@@ -16,8 +16,10 @@ import pandas as pd
 
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
+from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
 from k8slab.files.csv_writer import csv_bytes, csv_text
 from k8slab.files.output import OutputFolder, write_text
+from k8slab.files.text import read_text
 
 CURVES: Final = ("allocation", "frag_amount", "frag_ratio")
 RANDOM: Final = "01-Random"
@@ -180,16 +182,25 @@ def read_published(folder: Path) -> pd.DataFrame:
     tables = []
     for name in CURVES:
         path = folder / f"{name}.csv.gz"
+        if not path.exists():
+            raise InputError(f"no published values in {str(folder)!r}: there is no file {path.name}")
+        wide = _read_curves(path)
         try:
-            wide = pd.read_csv(path)
-        except FileNotFoundError as error:
-            raise InputError(f"no published values in {str(folder)!r}: there is no file {path.name}") from error
-        except (OSError, ValueError) as error:
+            long = wide.melt(id_vars=_KEY, var_name="load", value_name=name)
+            long = long.astype({"seed": np.int64, "load": np.int64, name: np.float64})
+        except ValueError as error:
             raise InputError(f"cannot read the published values {str(path)!r}: {error}") from error
-        missing = [column for column in _KEY if column not in wide.columns]
-        if missing:
-            found = ", ".join(map(str, wide.columns[:8]))
-            raise InputError(f"{path.name}: no column {missing[0]!r}. Found: {found} ...")
-        long = wide.melt(id_vars=_KEY, var_name="load", value_name=name)
-        tables.append(long.astype({"load": np.int64}).set_index([*_KEY, "load"]))
+        tables.append(long.set_index([*_KEY, "load"]))
     return pd.concat(tables, axis=1).reset_index()
+
+
+def _read_curves(path: Path) -> pd.DataFrame:
+    text = read_text(path, "the published values")
+    header = find_header(text, path.name, lambda heading: heading.strip() in _KEY)
+    headings = [cell.strip() for cell in header.cells]
+    for column in _KEY:
+        if column not in headings:
+            raise InputError(f"{path.name}: no column {column!r}. Found: {', '.join(headings[:8])} ...")
+    frame = read_rows(text, path.name, header, lambda heading: heading.strip() not in ("trace", "policy")).frame
+    check_extra_cells(frame, path.name, header)
+    return frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")

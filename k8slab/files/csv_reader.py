@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.errors import InputError
+from k8slab.limits import PODS
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -117,36 +118,41 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
     body = text[header.end :].rstrip("\r\n")
     if "\r" in body and ('"' not in body or text[header.end - 1] == "\r"):
         body = body.replace("\r\n", "\n").replace("\r", "\n")
-    widths, lines = _measure_records(body, header.separator, strip)
+    line_count, width = body.count("\n") + 1, len(header.cells)
+    PODS.check(line_count, name)
+
+    def parse(width: int) -> pd.DataFrame | None:
+        if width * line_count > 20 * len(text) + 10**6:  # padding the rows would take far more memory than the text
+            raise InputError(f"{name}: some rows have {width:,} cells and most far fewer; wanted one cell per heading")
+        texts = [at for at in range(width) if at >= len(header.cells) or not numeric(header.cells[at])]
+        return _parse_cells(body, header.separator, width, texts, strip)
+
+    # pandas rejects every row that is too long but the first, whose extra cells it would turn into an index.
+    frame = parse(width) if len(_read_record(body, 0, header.separator)[0]) <= width else None
+    if frame is not None and len(frame) == line_count and not frame[width - 1].hasnans:
+        widths, lines = np.full(line_count, width), np.arange(1, line_count + 1)
+    else:
+        widths, lines = _measure_records(body, header.separator, strip)
+        frame = parse(int(widths.max(initial=width))) if frame is None else frame
     lines += header.line + sum(cell.count("\n") for cell in header.cells)
-    width = int(widths.max(initial=len(header.cells)))
-    if width * len(widths) > 20 * len(text) + 10**6:  # padding such rows would take far more memory than the text
-        raise InputError(f"{name}: rows have from {widths.min():,} to {width:,} cells; wanted one cell per heading")
-    texts = [at for at in range(width) if at >= len(header.cells) or not numeric(header.cells[at])]
-    positions = header.separator.join(map(str, range(width)))
-    try:
-        frame = pd.read_csv(
-            io.BytesIO(f"{positions}\n{body}".encode()),
-            sep=header.separator,
-            dtype={str(at): str for at in texts},
-            keep_default_na=False,
-            na_values=[""],
-            skip_blank_lines=False,
-            skipinitialspace=strip,
-            low_memory=False,
-        )
-        frame.index, frame.columns = pd.Index(lines), pd.RangeIndex(width)
-    except ValueError as error:
+    if frame is None or len(frame) != len(lines):
         raise InputError(
             f"{name}, line {lines[-1]}: a quoted cell is not closed. The file is truncated, or a quote is missing."
-        ) from error
+        )
+    frame.index = pd.Index(lines)
     if strip and (not body.isascii() or any(space in body for space in ' \t"')):
-        for at in frame.select_dtypes(exclude=["number", "bool"]):
-            stripped = frame[at].astype(str).str.strip()
-            frame[at] = stripped.mask(frame[at].isna() | (stripped == ""))
+        strip_cells(frame)
     if frame[0].hasnans:
         frame = frame.dropna(how="all")
     return Rows(frame, pd.Series(widths, index=lines))
+
+
+def strip_cells(frame: pd.DataFrame, rows: pd.Series[bool] | None = None) -> None:
+    """Remove the spaces around the texts of all rows or of the selected ones, in place."""
+    for at in frame.select_dtypes(exclude=["number", "bool"]):
+        stripped = frame[at].astype(str).str.strip()
+        stripped = stripped.mask(frame[at].isna() | (stripped == ""))
+        frame[at] = stripped if rows is None else stripped.where(rows, frame[at])
 
 
 def check_extra_cells(frame: pd.DataFrame, name: str, header: Header) -> None:
@@ -158,6 +164,29 @@ def check_extra_cells(frame: pd.DataFrame, name: str, header: Header) -> None:
             f"{name}, line {line}: the row has {frame.loc[line].last_valid_index() + 1} cells, but the header has "
             f"{len(header.cells)} columns. Add the missing heading, or quote cells that contain {header.separator!r}."
         )
+
+
+def _parse_cells(body: str, separator: str, width: int, texts: list[int], strip: bool) -> pd.DataFrame | None:
+    """Return one row per record, or None if a record has more than `width` cells or an unclosed quote."""
+    import pandas as pd
+
+    try:
+        frame = pd.read_csv(
+            io.BytesIO(f"{separator.join(map(str, range(width)))}\n{body}".encode()),
+            sep=separator,
+            dtype={str(at): str for at in texts},
+            keep_default_na=False,
+            na_values=[""],
+            skip_blank_lines=False,
+            skipinitialspace=strip,
+            low_memory=False,
+        )
+    except pd.errors.ParserError as error:
+        if "out of memory" in str(error):
+            raise MemoryError from error
+        return None
+    frame.columns = pd.RangeIndex(width)
+    return frame
 
 
 def _read_record(text: str, start: int, separator: str) -> tuple[list[str], int]:

@@ -108,7 +108,7 @@ class NumberFormat:
     def number(self, text: str, *, whole: bool = False) -> str:
         """Return a number with a decimal point and no thousands separators.
 
-        Raises InputError if "1,500" could be either 1.5 or 1500. With `whole`, it is 1500.
+        Raises InputError if "1,500" could be either 1.5 or 1500. `whole` says that a fraction is unlikely.
 
         >>> NumberFormat().number("2,5"), NumberFormat().number("1.234,5")
         ('2.5', '1234.5')
@@ -117,11 +117,17 @@ class NumberFormat:
         if match := _AMBIGUOUS.fullmatch(text):
             mark = match[1]
             fraction, thousands = text.replace(mark, "."), text.replace(mark, "")
-            if self.decimal_mark == mark or (mark == "." and not self.decimal_mark and self.separator != ";"):
-                return fraction
-            if whole or self.decimal_mark:
+            if self.decimal_mark not in ("", mark):
                 return thousands
-            raise InputError(f"{text!r} is ambiguous. Write {thousands}, or {text}0 for the fraction.")
+            if mark == ",":
+                if self.decimal_mark or whole:
+                    return fraction if self.decimal_mark else thousands
+            elif self.separator == ";" and not self.decimal_mark:
+                if whole:
+                    return thousands
+            elif not whole or self.separator not in (";", "\t"):
+                return fraction
+            raise InputError(f"{text!r} is ambiguous. Write {thousands} or {text}0, whichever is meant.")
         if _DECIMAL.fullmatch(text):
             return text.replace(",", ".")
         if match := _GROUPED.fullmatch(text):

@@ -36,13 +36,13 @@ def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int
     if first.dtype.kind != "O":
         return {}
     comments = first[first.str.startswith("#", na=False)]
-    rules = first[first.str.startswith(("--", ":-", "=="), na=False)]
+    rules = first[first.str.startswith(("--", ":-", "==", "```"), na=False)]
     comments, rules = comments.loc[comments.index.intersection(typed)], rules.loc[rules.index.intersection(typed)]
     repeats = frame.loc[first.isin([headings[at], "\ufeff" + headings[at]])].iloc[:, at + 1 : len(headings)]
     is_repeat = (repeats.to_numpy(dtype=object, na_value="") == np.array(headings[at + 1 :], dtype=object)).all(axis=1)
     found = {
         "comment": list(comments.items()) if len(comments) < len(first) else [],  # else rows are numbered #1, #2, ...
-        "rule": [(line, text) for line, text in rules.items() if not text.strip("-=:+ ")],
+        "rule": [(line, text) for line, text in rules.items() if not text.strip("-=:+` ")],
         "repeated header": list(first.loc[repeats.index[is_repeat]].items()),
         "footnote": [],
     }

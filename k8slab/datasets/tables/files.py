@@ -17,7 +17,7 @@ from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
-from k8slab.files.csv_reader import Header, check_extra_cells, find_header, read_rows
+from k8slab.files.csv_reader import Header, check_extra_cells, find_header, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
 from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, decode, read_bytes, source_name
@@ -61,8 +61,14 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
         return header.separator == "," and bool(resource_named_by(heading) or Stamp.parse(heading))
 
     rows = read_rows(text, name, header, is_numeric, strip=not saved)
-    frame = rows.frame
-    typed = frame.index[frame[headings.index(layout.saved_columns[0])].isna()] if saved else frame.index
+    frame, typed = rows.frame, rows.frame.index
+    if saved:
+        added = frame[headings.index(layout.saved_columns[0])].isna()
+        typed = frame.index[added]
+        if added.any():
+            frame = frame.copy()
+            strip_cells(frame, added)
+            frame = frame.dropna(how="all")
     text_rows = find_text_rows(frame, headings, typed)
     if any(text_rows.values()):
         frame = frame.drop(index=[line for lines in text_rows.values() for line, _ in lines])

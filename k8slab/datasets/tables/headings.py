@@ -182,7 +182,7 @@ PODS: Final = Layout(
         **dict.fromkeys(("node", "priority", "spec", "leaving", "started_ns", "arrival_ns", "duration_ns"), ""),
         LABEL + GPU_SPEC: "gpuspec|gpumodel|gputype",
     },
-    ("priority", "tolerations"),
+    ("namespace", "priority", "tolerations"),
 )
 INSTANCE_TYPES: Final = Layout(
     "instance type",

@@ -166,6 +166,7 @@ class FrameReader:
         written = self.texts(column)
         known = []
         for code, text in enumerate(written.values):
+            text = text if text.isdigit() else self._plain_integer(column, text).removesuffix(".0")
             if not _INT64.fullmatch(text) or not -NOT_STARTED <= int(text) <= NOT_STARTED:
                 self.fail(int(np.argmax(written.codes == code)), column, text, "whole nanoseconds since 1970")
             known.append(int(text))
@@ -195,7 +196,7 @@ class FrameReader:
 
         def parse(cell: Any) -> float:
             if isinstance(cell, str) and not cell.isdigit():
-                cell = missing if cell.strip().lower() in NO_VALUE else self.table.numbers.number(cell, whole=True)
+                cell = missing if cell.strip().lower() in NO_VALUE else self._plain_integer(column, cell)
             try:
                 return float(cell)
             except (TypeError, ValueError, OverflowError):
@@ -212,6 +213,13 @@ class FrameReader:
             self.fail(row, column, series.iloc[row], wanted)
         whole: Ints = numbers.astype(np.int64)
         return whole
+
+    def _plain_integer(self, column: str, text: str) -> str:
+        try:
+            return self.table.numbers.number(text, whole=True)
+        except InputError as error:
+            where = self.table.locate(int(np.argmax(self._column(column) == text)))
+            raise InputError(f"{self.origin}, {where}, column {self.table.headings[column]}: {error}") from None
 
     def values(self, column: str) -> npt.NDArray[Any]:
         """A column as it is; texts that all are bools or numbers as those."""

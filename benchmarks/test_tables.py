@@ -1,0 +1,20 @@
+"""Loading a large clean CSV file, relative to parsing it with pandas alone."""
+
+import time
+import timeit
+
+import pandas as pd
+
+from k8slab import Workload
+
+
+def test_load_costs_a_small_multiple_of_parsing(tmp_path):
+    file, workload = tmp_path / "pods.csv", Workload.synthetic(300_000)
+    workload.save(file)
+    assert Workload.load(file).content_hash() == workload.content_hash()
+    load_s, parse_s = (
+        min(timeit.repeat(read, timer=time.process_time, number=1, repeat=3))
+        for read in (lambda: Workload.load(file), lambda: pd.read_csv(file))
+    )
+    print(f"Workload.load: {load_s:.2f} s, {load_s / parse_s:.1f} times pandas.read_csv")
+    assert load_s < 4 * parse_s
