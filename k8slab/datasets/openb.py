@@ -15,7 +15,7 @@ from k8slab.datasets import _parts
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.frames import read_cluster, read_workload
-from k8slab.datasets.tables.headings import GPU_MODEL, GPU_SPEC, OPENB_NODES, OPENB_PODS, QOS
+from k8slab.datasets.tables.headings import GPU_MODEL, GPU_SPEC, LABEL, OPENB_NODES, OPENB_PODS, QOS
 from k8slab.datasets.tables.openb_columns import PODS_PER_NODE
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.workload import Workload
@@ -148,8 +148,9 @@ def _file(folder: Path, prefix: str, name: str, suffix: str, what: str) -> Path:
 
 def _read_nodes(file: Path) -> Cluster:
     reader = FrameReader(read_table(file, OPENB_NODES, "an openb node list"))
-    if GPU not in reader:
-        raise InputError(f"{file.name}: no column 'gpu'; an openb node list has sn, cpu_milli, memory_mib, gpu, model")
+    for heading, column in (("gpu", GPU), ("model", LABEL + GPU_MODEL)):
+        if column not in reader:
+            raise InputError(f"{file.name}: no column {heading!r}; wanted sn, cpu_milli, memory_mib, gpu and model")
     return replace(read_cluster(Cluster, reader), source=f"openb, {file.name}\n{OPENB_CARD}")
 
 

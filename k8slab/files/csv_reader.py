@@ -211,7 +211,9 @@ def _measure_records(body: str, separator: str, strip: bool) -> tuple[npt.NDArra
         return widths, np.arange(1, len(widths) + 1)
     stream = io.TextIOWrapper(io.BytesIO(body.encode()), encoding="utf-8", newline="")
     with _csv_records(stream, separator, strip) as records:
-        found = np.fromiter(((len(cells), records.line_num) for cells in records), dtype=np.dtype((np.int64, 2)))
+        found: npt.NDArray[Any] = np.fromiter(
+            ((len(cells), records.line_num) for cells in records), dtype=np.dtype((np.int64, 2))
+        )
     return found[:, 0], np.append(0, found[:, 1])[:-1] + 1
 
 

@@ -36,7 +36,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             cell = "0" if cell == "<none>" else cell  # kubectl prints this for a pod without a request
         try:
             if isinstance(cell, str):
-                quantity = table.numbers.quantity(cell, resource, suffix or "")
+                quantity: Quantity = table.numbers.quantity(cell, resource, suffix or "")
             else:
                 quantity = parse_quantity(cell) * parse_quantity(f"1{suffix}") if suffix else cell
             value = float(parse_quantity(quantity))

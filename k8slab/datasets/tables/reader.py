@@ -62,7 +62,7 @@ class FrameReader:
         if key not in self and COUNT in self:
             self._names = [self.what] * len(self.table.frame)
             return
-        cells = self._column(key).tolist()
+        cells = self._column(key).to_numpy(dtype=object).tolist()
         names = [cell if type(cell) is str else cell_text(cell) or "" for cell in cells]
         distinct = set(names)
         if "" in distinct:
