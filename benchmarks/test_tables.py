@@ -12,9 +12,11 @@ def test_load_costs_a_small_multiple_of_parsing(tmp_path):
     file, workload = tmp_path / "pods.csv", Workload.synthetic(300_000)
     workload.save(file)
     assert Workload.load(file).content_hash() == workload.content_hash()
+    # Type inference is faster in pandas, but would turn the name "007" into the number 7.
+    texts = dict.fromkeys(("pod", "namespace", "tolerations"), str)
     load_s, parse_s = (
         min(timeit.repeat(read, timer=time.process_time, number=1, repeat=3))
-        for read in (lambda: Workload.load(file), lambda: pd.read_csv(file))
+        for read in (lambda: Workload.load(file), lambda: pd.read_csv(file, dtype=texts))
     )
     print(f"Workload.load: {load_s:.2f} s, {load_s / parse_s:.1f} times pandas.read_csv")
     assert load_s < 4 * parse_s

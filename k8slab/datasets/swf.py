@@ -22,7 +22,7 @@ from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
-from k8slab.files.text import decode, expansion_limit, read_bytes, read_limited
+from k8slab.files.text import decode, read_bytes, read_limited
 from k8slab.units import Quantity, counted, memory_bytes
 
 FIELDS: Final = 18
@@ -108,10 +108,10 @@ def _text(file: Path) -> str:
     content = read_bytes(file, "a log")
     if file.suffix == ".zip":
         try:
-            with zipfile.ZipFile(io.BytesIO(content)) as archive:
+            with io.BytesIO(content) as compressed, zipfile.ZipFile(compressed) as archive:
                 names = archive.namelist()
                 with archive.open(next((name for name in names if name.endswith(".swf")), names[0])) as stream:
-                    content = read_limited(stream, file.name, expansion_limit(len(content)))
+                    content = read_limited(stream, file.name, compressed)
         except (OSError, EOFError, IndexError, RuntimeError, zipfile.BadZipFile, zlib.error) as error:
             raise InputError(f"cannot read {str(file)!r}: the zip file is empty, encrypted or damaged") from error
     return decode(content, file.name, errors="replace")  # comments may be in any encoding

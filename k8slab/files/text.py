@@ -68,8 +68,8 @@ def read_bytes(source: TextSource, what: str = "text") -> bytes:
     try:
         content = _read_source(source, name)
         if content.startswith(_GZIP_MAGIC):
-            with gzip.GzipFile(fileobj=io.BytesIO(content)) as stream:
-                return read_limited(stream, name, expansion_limit(len(content)))
+            with io.BytesIO(content) as compressed, gzip.GzipFile(fileobj=compressed) as stream:
+                return read_limited(stream, name, compressed)
         return content
     except FileNotFoundError as error:
         raise InputError(f"{failure}: there is no such file") from error
@@ -85,16 +85,20 @@ def read_bytes(source: TextSource, what: str = "text") -> bytes:
         raise InputError(f"{failure}: it does not fit in memory") from None
 
 
-def expansion_limit(compressed_bytes: int) -> int:
+def _expansion_limit(compressed_bytes: int) -> int:
     """Return the number of bytes to which compressed data of a given size may expand."""
     return min(MAX_INPUT_BYTES, max(MIN_EXPANSION_BYTES, MAX_EXPANSION_RATIO * compressed_bytes))
 
 
-def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, limit: int) -> bytes:
-    """Read a stream to its end, and raise InputError as soon as it exceeds `limit` bytes."""
+def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, compressed: IO[bytes] | None = None) -> bytes:
+    """Read a stream to its end, and raise InputError as soon as it exceeds the size limit.
+
+    If the stream decompresses `compressed`, the limit depends on how much of that has been consumed.
+    """
     content = io.BytesIO()
     while chunk := stream.read(_CHUNK_BYTES):
         content.write(chunk.encode() if isinstance(chunk, str) else chunk)
+        limit = MAX_INPUT_BYTES if compressed is None else _expansion_limit(compressed.tell())
         if content.tell() > limit:
             raise _too_large(name, limit)
     return content.getvalue()
@@ -136,17 +140,17 @@ def _candidate_encodings(content: bytes) -> tuple[str, ...]:
 
 def _read_source(source: TextSource, name: str) -> bytes:
     if not isinstance(source, str | PathLike):
-        return read_limited(source, name, MAX_INPUT_BYTES)
+        return read_limited(source, name)
     if str(source) == STDIN:
         if sys.stdin is None or sys.stdin.isatty():
             raise InputError('"-" means standard input, but nothing is piped in. Pipe the data in, or name a file.')
         record_input(0)
-        return read_limited(getattr(sys.stdin, "buffer", sys.stdin), name, MAX_INPUT_BYTES)
+        return read_limited(getattr(sys.stdin, "buffer", sys.stdin), name)
     if Path(source).stat().st_size > MAX_INPUT_BYTES:
         raise _too_large(name, MAX_INPUT_BYTES)
     record_input(source)
     with Path(source).open("rb") as stream:
-        return read_limited(stream, name, MAX_INPUT_BYTES)
+        return read_limited(stream, name)
 
 
 def _too_large(name: str, limit: int) -> InputError:
