@@ -45,7 +45,7 @@ class Limit:
             ...
         k8slab.errors.InputError: --seeds: 1,000,000,000 seeds exceed the limit of 1,000,000. Use a smaller number.
         """
-        if isinstance(count, Real) and self.maximum < count:
+        if isinstance(count, Real) and count > self.maximum:  # type: ignore[operator]
             shown = f"{round(count):,}" if count < 10**19 else "10^19 or more"
             raise InputError(
                 f"{where}: {shown} {self.unit} exceed the limit of {self.maximum:,}. Use a smaller number."

@@ -179,7 +179,7 @@ def test_files_in_all_their_spellings(tmp_path: Path) -> None:
         ("a.jsonl", b'{"id": "1"\n', r"a\.jsonl, line 1: not JSON"),
         ("a.jsonl", b'{"id": "1", "terms": [], "expect": 0}\n\n[]', r"a\.jsonl, line 3: found list; wanted an object"),
         ("a.jsonl", b'{"id": "1"}\n', r"a\.jsonl, line 1: no 'expect' in it"),
-        ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl, line 1: not JSON"),
+        ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl: the content is binary or damaged"),
         ("a.json", b"[1]", r"a\.json, item 0: found int; wanted an object"),
         ("a.json", b"", r"a\.json: not JSON"),
         ("a.jsonl.gz", gzip.compress(b"\n" * 9999, mtime=0)[:-9], "cannot read cases from"),
@@ -195,7 +195,7 @@ def test_what_is_no_case_is_an_error_with_file_and_line(
 
 
 def test_a_file_that_is_not_there(tmp_path: Path) -> None:
-    with pytest.raises(InputError, match=r"none\.jsonl': No such file"):
+    with pytest.raises(InputError, match=r"none\.jsonl': there is no such file"):
         run_sums(tmp_path / "none.jsonl")
 
 
@@ -574,7 +574,7 @@ def test_the_report_is_the_same_each_time_and_takes_names_as_text(tmp_path: Path
     [
         (["kube-schedular", "x.jsonl"], "did you mean 'kube-scheduler'?"),
         (["kube-scheduler"], "Missing argument 'FILES'"),
-        (["kube-scheduler", "none.jsonl"], "none.jsonl': No such file"),
+        (["kube-scheduler", "none.jsonl"], "none.jsonl': there is no such file"),
         (["kube-scheduler", "README.md"], "is no file of cases"),
         (["kube-scheduler", ".", "--show", "-1"], "Invalid value for '--show'"),
         (["kube-scheduler", ".", "--shwo", "1"], "No such option: --shwo"),
