@@ -21,6 +21,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from k8slab.files.documents import parse_json
+
 
 class StagingArea:
     """A hidden folder in which files wait until they are committed. The caller holds the lock for it."""
@@ -80,7 +82,7 @@ class StagingArea:
 
     def _read_plan(self) -> tuple[list[str], list[str]]:
         with suppress(FileNotFoundError, ValueError, TypeError):
-            written, removed = json.loads(self._plan.read_bytes())
+            written, removed = parse_json(self._plan.read_bytes(), self._plan.name)
             # The folder may be a copy from elsewhere, so its plan must not reach outside it.
             if all((self._folder / name).parent.resolve().is_relative_to(self._folder) for name in written + removed):
                 return written, removed
