@@ -10,7 +10,7 @@ import numpy as np
 
 import k8slab
 from k8slab.domain.columns import Names
-from tests.kube.scenario import expectation
+from tests.reference.kube.scenario import expectation
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

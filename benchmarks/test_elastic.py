@@ -10,8 +10,8 @@ import pytest
 
 from benchmarks.test_simulation import AT_A_TIME, living
 from k8slab import Cluster, Simulation, Workload, removable_nodes, schedule
-from k8slab.application.vertical_recommender import VerticalRecommender
-from k8slab.experiments.simulation_run import Run
+from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
+from k8slab.experiments.runtime.run import Run
 from k8slab.simulation import (
     ClusterAutoscaler,
     Diurnal,

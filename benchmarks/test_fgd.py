@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from k8slab.experiments.fgd_run import POLICIES, run_fgd
-from k8slab.experiments.fgd_trace import Shape, Trace, read_trace
-from tests import naive_gpu as naive
+from k8slab.experiments.fgd.run import POLICIES, run_fgd
+from k8slab.experiments.fgd.trace import Shape, Trace, read_trace
+from tests.reference import naive_gpu as naive
 
 SEED = 42
 NAIVE_PODS = 8  # a pod takes the twin half a second

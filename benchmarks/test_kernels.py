@@ -11,7 +11,8 @@ import numpy as np
 import pytest
 
 from benchmarks import baselines
-from k8slab.kernels import choice, scores
+from k8slab.kernels import choice
+from k8slab.kernels.scheduling import scores
 
 NODES = 100_000
 SHAPE = (np.array([0.0, 70.0, 100.0]), np.array([0.0, 100.0, 50.0]))

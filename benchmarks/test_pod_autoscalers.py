@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.vertical_recommender import VerticalRecommender
+from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load
-from k8slab.simulation.autoscalers import build_autoscalers
-from k8slab.simulation.engine import new_world
+from k8slab.simulation.pod_autoscaling.horizontal import build_autoscalers
+from k8slab.simulation.runtime.engine import new_world
 
 pytestmark = pytest.mark.benchmark(timer=time.process_time)
 SYNC_NS, HOUR_NS = 15 * SECOND_NS, 3600 * SECOND_NS

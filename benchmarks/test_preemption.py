@@ -12,9 +12,9 @@ import pytest
 import k8slab
 from benchmarks.measuring import PATHS, cpu_seconds, peak_bytes
 from k8slab.domain.columns import NOT_STARTED
-from tests.kube.objects import Cluster as TwinCluster
-from tests.kube.objects import Pod
-from tests.kube.scenario import placed_in_turn
+from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Pod
+from tests.reference.kube.scenario import placed_in_turn
 
 NODES, PODS, WANTED = 5_000, 20_000, 5_000
 PRIORITIES = (0, 100, 1_000, 10_000)

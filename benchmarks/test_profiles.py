@@ -7,7 +7,7 @@ import numpy as np
 import k8slab
 from benchmarks.measuring import cpu_seconds
 from k8slab.domain.columns import Codes
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 
 NODES, PODS = 1_000, 10_000
 SINGLE = k8slab.policy_from_configuration({})

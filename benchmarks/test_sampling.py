@@ -15,7 +15,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds, digest
 from benchmarks.objects import HARD, HOSTNAME, SOFT, ZONE, deployments, nothing, spread
-from k8slab.experiments.placement import columns
+from k8slab.experiments.scheduling.placement import columns
 
 NODES, PODS = 5_000, 20_000
 # How many of the pods the slower ones place.

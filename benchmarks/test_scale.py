@@ -16,7 +16,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import digest, peak_bytes
 from benchmarks.prototype import prototype
-from k8slab.experiments.placement import columns
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies.policy import Decisions
 
 

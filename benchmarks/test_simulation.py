@@ -12,14 +12,11 @@ import pytest
 
 from benchmarks.baselines import balanced_allocation, least_allocated, resource_fit, select_lowest
 from k8slab import Cluster, Simulation, Workload
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.simulation import Deployment, Exponential, Load, PodStream, Poisson
-from k8slab.simulation.arriving import Arrivals
-from k8slab.simulation.autoscalers import HorizontalAutoscaler, Metric
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.faults import (
+from k8slab.simulation.health.faults import (
     FlappingHeartbeats,
     LostHeartbeats,
     NodeFailures,
@@ -29,7 +26,10 @@ from k8slab.simulation.faults import (
     SlowNodes,
     ZoneFailures,
 )
-from k8slab.simulation.health import DisruptionBudget, Health
+from k8slab.simulation.health.specs import DisruptionBudget, Health
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
+from k8slab.simulation.runtime.engine import new_world
+from k8slab.simulation.workloads.arrival_controller import Arrivals
 
 NODES, AT_A_TIME = 5_000, 28_000
 ASKED = 3_000  # pods of the other model: each takes it a scan

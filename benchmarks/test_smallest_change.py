@@ -5,7 +5,7 @@ import time
 import pytest
 
 import k8slab
-from k8slab.experiments.smallest_change import smallest_change
+from k8slab.experiments.scheduling.smallest_change import smallest_change
 from tests.support.unschedulable_pods import LARGE_CASES, LARGE_IDS, large
 
 

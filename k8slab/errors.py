@@ -21,8 +21,8 @@
     ├── OutputError (OSError)           a folder or file can't be written
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds what was already computed
 
-Those that only one part raises stand there: in `k8slab.domain.raft.errors`, `k8slab.domain.autoscaling.values`,
-`k8slab.simulation.raft_invariants`.
+Those that only one part raises stand there: in `k8slab.domain.raft.errors`, `k8slab.domain.pod_autoscaling.horizontal.values`,
+`k8slab.simulation.raft.invariants`.
 "No node fits" is none of these: it is a result.
 """
 

@@ -15,17 +15,22 @@ from math import fsum
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.application.auto_scaler import AutoScaler
-from k8slab.application.background import BackgroundLoop
-from k8slab.application.consensus_manager import ELECTION_TICKS, ELECTION_TIMEOUT_S, SNAPSHOT_EVERY, ConsensusManager
-from k8slab.application.control_loop import ControlLoop
-from k8slab.application.disruption_budgets import Budget
-from k8slab.application.health_monitor import HealthMonitor
-from k8slab.application.intents import INTENT, Intents
-from k8slab.application.ledger import lock_of, state_of, update
-from k8slab.application.pod_scheduler import LEAST_USED, PodScheduler
-from k8slab.application.self_healer import EVENTS_KEPT, SelfHealer
-from k8slab.domain.disruption import budget_said
+from k8slab.application.disruption.budgets import Budget
+from k8slab.application.health.monitor import HealthMonitor
+from k8slab.application.health.self_healer import EVENTS_KEPT, SelfHealer
+from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
+from k8slab.application.raft.commands import INTENT, Intents
+from k8slab.application.raft.consensus_manager import (
+    ELECTION_TICKS,
+    ELECTION_TIMEOUT_S,
+    SNAPSHOT_EVERY,
+    ConsensusManager,
+)
+from k8slab.application.runtime.background import BackgroundLoop
+from k8slab.application.runtime.control_loop import ControlLoop
+from k8slab.application.runtime.ledger import lock_of, state_of, update
+from k8slab.application.scheduling.pod_scheduler import LEAST_USED, PodScheduler
+from k8slab.domain.disruption.budgets import budget_said
 from k8slab.domain.instants import SECOND_NS, from_ns
 from k8slab.domain.models import (
     AutoScalingConfig,
@@ -58,15 +63,15 @@ from k8slab.policies import Policy
 from k8slab.state import ClusterState
 
 if TYPE_CHECKING:
-    from k8slab.application.admission import NamespaceRules
-    from k8slab.application.admitted_pods import AdmittedPods
-    from k8slab.application.live_cluster import LiveCluster
-    from k8slab.application.namespaces import Namespace
+    from k8slab.application.admission.controller import NamespaceRules
+    from k8slab.application.admission.namespaces import Namespace
+    from k8slab.application.admission.repository import AdmittedPods
+    from k8slab.application.runtime.live_cluster import LiveCluster
     from k8slab.domain.admission.quota import ResourceQuota
-    from k8slab.domain.autoscaling.horizontal import Condition
-    from k8slab.domain.autoscaling.values import HorizontalPodAutoscaler
-    from k8slab.domain.detectors import FailureDetector
-    from k8slab.domain.probe_times import Probes
+    from k8slab.domain.health.detectors import FailureDetector
+    from k8slab.domain.health.probe_times import Probes
+    from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
+    from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
 OWN_NODES: Final = {"node-1": "zone-2", "node-2": "zone-3", "node-3": "zone-1"}
@@ -341,7 +346,7 @@ class KubernetesOrchestrator:
 
         Raises UnknownName for a deployment that isn't there, StateConflict if this was asked for before.
         """
-        from k8slab.domain.detectors import LeaseMonitor
+        from k8slab.domain.health.detectors import LeaseMonitor
 
         chosen = detector if detector is not None else LeaseMonitor()
         self._decided("heal_as_kubernetes", self._heal)(chosen, dict(probes or {}), move_after)
@@ -425,7 +430,7 @@ class KubernetesOrchestrator:
                         "deployments, autoscalers and budgets need pods and nodes that are kept in one state: "
                         "wanted InMemoryPodRepository(state) and InMemoryNodeRepository(state), or neither"
                     )
-                from k8slab.application.live_cluster import LiveCluster
+                from k8slab.application.runtime.live_cluster import LiveCluster
 
                 self._live = LiveCluster(
                     self._state, self.metrics, self._control, self._stamps, draining, self._intents
@@ -587,7 +592,7 @@ def _repositories(
 def _rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int]) -> list[NamespaceRules]:
     if not namespaces and not priority_classes:
         return []
-    from k8slab.application.namespaces import all_rules
+    from k8slab.application.admission.namespaces import all_rules
 
     return all_rules(namespaces, priority_classes)
 
@@ -596,7 +601,7 @@ def _door(pods: PodRepositoryPort, clock: ClockPort) -> AdmittedPods:
     state = state_of(pods)
     if state is None:
         raise InputError("namespaces need pods that are kept in a state: wanted InMemoryPodRepository(state), or none")
-    from k8slab.application.admitted_pods import AdmittedPods
+    from k8slab.application.admission.repository import AdmittedPods
 
     return AdmittedPods(pods, state, clock)
 

@@ -10,49 +10,56 @@ Names load when first used.
 
 from __future__ import annotations
 
-from importlib import import_module
-from typing import Any
+from k8slab._lazy import exported_names, lazy_getattr
 
-_HOMES = {
-    **dict.fromkeys(("Change", "Raft", "RaftConfig"), "k8slab.domain.raft"),
-    **dict.fromkeys(
-        ("Operation", "Verdict", "check_linearizable", "register_model"), "k8slab.simulation.linearizability"
-    ),
-    **dict.fromkeys(("LabRun", "Violation"), "k8slab.simulation.raft_run"),
-    "RaftLab": "k8slab.simulation.raft_lab",
-    **dict.fromkeys(
-        (
-            "LEADER", "MS", "SECOND", "ChangeMembers", "ClockModel", "Compact", "Crash", "CutOneWay", "DiskModel",
-            "Heal", "Isolate", "NetworkModel", "Partition", "Request", "Restart", "Schedule", "SlowDisk", "Transfer",
-            "random_schedule", "random_switches",
-        ),
-        "k8slab.simulation.raft_faults",
-    ),
-    **dict.fromkeys(
-        (
-            "ElectionSetup", "Elections", "after_crash", "earliest_timer", "mean_election", "run_elections",
-            "split_probability", "split_share", "split_votes", "wide_area",
-        ),
-        "k8slab.simulation.elections",
-    ),
-    **dict.fromkeys(
-        ("Replication", "ReplicationSetup", "log_cabin", "run_replication"), "k8slab.simulation.replication"
-    ),
-    **dict.fromkeys(("Ablation", "ablate_elections"), "k8slab.experiments.raft_ablation"),
-    **dict.fromkeys(("Soak", "soak_raft"), "k8slab.experiments.raft_soak"),
-    **dict.fromkeys(("animate", "distribution_plot", "log_picture", "timeline"), "k8slab.analysis.raft_plots"),
-    **dict.fromkeys(("PUBLISHED", "published_curve"), "k8slab.analysis.raft_published"),
-}  # fmt: skip
+_EXPORTS = {
+    "k8slab.analysis.raft.plots": ["animate", "distribution_plot", "log_picture", "timeline"],
+    "k8slab.analysis.raft.published": ["PUBLISHED", "published_curve"],
+    "k8slab.domain.raft": ["Change", "Raft", "RaftConfig"],
+    "k8slab.experiments.raft.ablation": ["Ablation", "ablate_elections"],
+    "k8slab.experiments.raft.soak": ["Soak", "soak_raft"],
+    "k8slab.simulation.raft.elections": [
+        "ElectionSetup",
+        "Elections",
+        "after_crash",
+        "earliest_timer",
+        "mean_election",
+        "run_elections",
+        "split_probability",
+        "split_share",
+        "split_votes",
+        "wide_area",
+    ],
+    "k8slab.simulation.raft.faults": [
+        "ChangeMembers",
+        "ClockModel",
+        "Compact",
+        "Crash",
+        "CutOneWay",
+        "DiskModel",
+        "Heal",
+        "Isolate",
+        "LEADER",
+        "MS",
+        "NetworkModel",
+        "Partition",
+        "Request",
+        "Restart",
+        "SECOND",
+        "Schedule",
+        "SlowDisk",
+        "Transfer",
+        "random_schedule",
+        "random_switches",
+    ],
+    "k8slab.simulation.raft.lab": ["RaftLab"],
+    "k8slab.simulation.raft.linearizability": ["Operation", "Verdict", "check_linearizable", "register_model"],
+    "k8slab.simulation.raft.replication": ["Replication", "ReplicationSetup", "log_cabin", "run_replication"],
+    "k8slab.simulation.raft.run": ["LabRun", "Violation"],
+}
 
-__all__ = sorted(_HOMES)
-
-
-def __getattr__(name: str) -> Any:
-    if name not in _HOMES:
-        raise AttributeError(f"module 'k8slab.raft' has no attribute {name!r}")
-    value = getattr(import_module(_HOMES[name]), name)
-    globals()[name] = value
-    return value
+__all__ = exported_names(_EXPORTS)
+__getattr__ = lazy_getattr(__name__, _EXPORTS)
 
 
 def __dir__() -> list[str]:

@@ -1,8 +1,6 @@
 """Looking at results: tidy frames here; `plots` and `report` load matplotlib and jinja2 when imported."""
 
-from importlib import import_module
-from typing import Any
-
+from k8slab._lazy import lazy_getattr
 from k8slab.analysis.frames import FRAMES, Column, check_frame, describe
 from k8slab.analysis.utilization import (
     imbalance_percent,
@@ -23,9 +21,4 @@ __all__ = [
     "utilization_over_time",
     "utilization_quantiles",
 ]
-
-
-def __getattr__(name: str) -> Any:
-    if name == "gpu":  # as README names it; it loads when first used
-        return import_module("k8slab.analysis.gpu")
-    raise AttributeError(f"module 'k8slab.analysis' has no attribute {name!r}")
+__getattr__ = lazy_getattr(__name__)

@@ -12,7 +12,7 @@ from k8slab.analysis.page import template
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.conformance import Conformance, Difference
+    from k8slab.experiments.conformance.runner import Conformance, Difference
 
 _MOST_DIFFERENCES: Final = 50
 _LONGEST: Final = 600  # characters of a value in the table of differences

@@ -29,7 +29,7 @@ def template(name: str) -> jinja2.Template:
 
 
 def _source(name: str) -> str:
-    return files("k8slab.analysis").joinpath(name).read_text(encoding="utf-8")
+    return files("k8slab.analysis").joinpath("templates", name).read_text(encoding="utf-8")
 
 
 def picture(draw: Draw, height: float, alt: str, title: str = "") -> dict[str, str]:

@@ -6,15 +6,20 @@ from typing import TYPE_CHECKING
 
 from matplotlib.axes import Axes
 
-from k8slab.analysis.comparisons import allocation_curve, metric_name, policy_comparison, stranding_comparison
-from k8slab.analysis.decision import waterfall
-from k8slab.analysis.distributions import stranding_distribution, utilization_distribution
-from k8slab.analysis.packing import heatmap, packing
+from k8slab.analysis.scheduling.comparison_plots import (
+    allocation_curve,
+    metric_name,
+    policy_comparison,
+    stranding_comparison,
+)
+from k8slab.analysis.scheduling.decision_plot import waterfall
+from k8slab.analysis.scheduling.distribution_plots import stranding_distribution, utilization_distribution
+from k8slab.analysis.scheduling.packing_plots import heatmap, packing
 from k8slab.domain.resources import CPU
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.comparison import Comparison
+    from k8slab.experiments.scheduling.placement import Placement
 
 __all__ = [
     "ComparisonPlots",

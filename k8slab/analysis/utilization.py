@@ -18,7 +18,7 @@ from k8slab.kernels import utilization as kernels
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
 
 Floats = npt.NDArray[np.float64]
 QUANTILES: Final = (0, 5, 25, 50, 75, 95, 100)

@@ -26,7 +26,7 @@ from k8slab.errors import K8slabError
 from k8slab.files.output import OutputFolder
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def compare_command(
@@ -98,7 +98,7 @@ def compare_command(
       0   success
       2   an error, or Ctrl-C; finished runs are saved
     """
-    from k8slab.experiments.compare import compare
+    from k8slab.experiments.scheduling.compare import compare
     from k8slab.policies import as_policy
     from k8slab.policies.routing import scheduler_names
 
@@ -133,7 +133,7 @@ def _write(result: Comparison, output: OutputFolder, recipe: str, workers: int |
     paths = result.write_tables(output)
     saved = f"all {len(result.frame)} runs are saved in {output.folder}{os.sep}; only {REPORT} is missing"
     with saved_on_interrupt(output, saved):
-        from k8slab.analysis.report import render
+        from k8slab.analysis.scheduling.report import render
 
         result.node_order_sensitivity(workers=workers)  # cached for the report
         with drawing_report():

@@ -14,7 +14,7 @@ from rich.table import Table
 from k8slab.cli.console import plain, show_answer
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def print_json(result: Comparison, files: Mapping[str, Path]) -> None:
@@ -42,7 +42,7 @@ def _records(frame: Any) -> list[dict[str, Any]]:
 
 def print_summary(result: Comparison, report: Path) -> None:
     """Print the ranking, the conclusion, its caveats and the path of the report."""
-    from k8slab.analysis.comparison_notes import gpu_model_note, node_order_note
+    from k8slab.analysis.scheduling.comparison_notes import gpu_model_note, node_order_note
 
     console, table = Console(), _ranking(result)
     # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.
@@ -58,7 +58,7 @@ def print_summary(result: Comparison, report: Path) -> None:
 
 
 def _ranking(result: Comparison) -> Table:
-    from k8slab.analysis.metric_text import cell_text, label_of, number, verdict_text
+    from k8slab.analysis.scheduling.metric_text import cell_text, label_of, number, verdict_text
 
     metric, current = result.headline, result.current
     reference = result.baseline if current is None else result.CURRENT

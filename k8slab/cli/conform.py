@@ -17,11 +17,11 @@ from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
 
 if TYPE_CHECKING:
-    from k8slab.experiments.conformance import Case, Conformance, Outcome
+    from k8slab.experiments.conformance.runner import Case, Conformance, Outcome
 
 
 def _complete_suite(incomplete: str) -> list[str]:
-    from k8slab.experiments.conformance import suite_names
+    from k8slab.experiments.conformance.runner import suite_names
 
     return [name for name in suite_names() if name.startswith(incomplete)]
 
@@ -83,12 +83,12 @@ def conform_command(
       1   some failed, or there was none
       2   an error, such as a file that can't be read, or Ctrl-C
     """
-    from k8slab.experiments import conformance
+    from k8slab.experiments.conformance import runner
 
-    chosen = conformance.suite(suite)
-    _check_outputs(conformance.case_files(files), actual, report)
+    chosen = runner.suite(suite)
+    _check_outputs(runner.case_files(files), actual, report)
     with _actual_lines(actual, chosen.verdicts) as on_case:
-        result = conformance.conform(chosen, files, on_case=on_case)
+        result = runner.conform(chosen, files, on_case=on_case)
     if report is not None:
         with drawing_report():
             result.to_html(report)

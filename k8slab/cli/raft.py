@@ -44,7 +44,7 @@ def soak_command(
       1   some were
       2   an error, or Ctrl-C
     """
-    from k8slab.experiments.raft_soak import soak_raft
+    from k8slab.experiments.raft.soak import soak_raft
 
     result = soak_raft(schedules, seed=seed, workers=workers)
     console = Console()

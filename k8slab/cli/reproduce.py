@@ -19,7 +19,7 @@ from k8slab.cli.results import (
 from k8slab.extras import install_hint
 
 if TYPE_CHECKING:
-    from k8slab.experiments.reproduction import Reproduction
+    from k8slab.experiments.fgd.reproduction import Reproduction
 
 
 class Study(StrEnum):
@@ -99,8 +99,8 @@ def reproduce_command(
       0   done
       2   an error, or Ctrl-C
     """
-    from k8slab.analysis.reproduction import render
-    from k8slab.experiments.reproduce import reproduce_fgd
+    from k8slab.analysis.fgd.reproduction import render
+    from k8slab.experiments.fgd.reproduce import reproduce_fgd
 
     if data is None:
         say("no --data: the embedded shapes, a workload like the published one but not the trace itself")

@@ -27,7 +27,7 @@ REPRODUCTION_FILES: Final = (
 
 def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str]:
     """Return the names of the files that `k8slab simulate` writes."""
-    from k8slab.experiments.simulation_run import FRAME_NAMES, STORE_FRAMES
+    from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES
 
     tables = [f"{name}{suffix}" for name in (*FRAME_NAMES, *(STORE_FRAMES if store else ()), "summary")]
     return [*tables, *(["differences.csv"] if differences else []), "manifest.json", REPORT]

@@ -16,7 +16,7 @@ from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, write_text
 
 if TYPE_CHECKING:
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
 
 
 def schedule_command(
@@ -49,8 +49,8 @@ def schedule_command(
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.orders import order_pods
-    from k8slab.experiments.placement import schedule
+    from k8slab.experiments.scheduling.orders import order_pods
+    from k8slab.experiments.scheduling.placement import schedule
     from k8slab.policies import as_policy
     from k8slab.policies.routing import scheduler_names
 

@@ -24,8 +24,8 @@ from k8slab.files.text import read_text
 from k8slab.limits import SEEDS
 
 if TYPE_CHECKING:
-    from k8slab.experiments.counterfactual import Counterfactual
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.counterfactual import Counterfactual
+    from k8slab.experiments.runtime.run import Run
 
 
 def simulate_command(
@@ -112,8 +112,8 @@ def simulate_command(
       0   done
       2   an error, or Ctrl-C; the frames up to that instant are saved
     """
-    from k8slab.experiments.scenario import example_scenario, load_scenario, parse_scenario
-    from k8slab.experiments.simulation_run import check_table_format
+    from k8slab.experiments.runtime.run import check_table_format
+    from k8slab.experiments.runtime.scenario import example_scenario, load_scenario, parse_scenario
     from k8slab.policies import as_policy
     from k8slab.policies.routing import scheduler_names
 
@@ -150,7 +150,7 @@ def simulate_command(
             raise
         files = run.write_tables(output, suffix=suffix)
         with saved_on_interrupt(output, f"the frames of the finished run are saved in {out}, without {REPORT}"):
-            from k8slab.analysis.simulation_report import render
+            from k8slab.analysis.runtime.report import render
 
             other = run.counterfactual(policy=second, seeds=seeds) if against is not None else None
             if other is not None:
@@ -190,7 +190,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
 
 
 def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
-    from k8slab.experiments.simulation_run import named, shown
+    from k8slab.experiments.runtime.run import named, shown
 
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
     table.add_column("", no_wrap=True)

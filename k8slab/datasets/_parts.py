@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Names
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.units import format_amount

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from k8slab.domain.disruption import BudgetSpec
+from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 
 Labels = Mapping[str, str]

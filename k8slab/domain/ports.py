@@ -37,7 +37,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
 
 if TYPE_CHECKING:
-    from k8slab.domain.queueing import Event, Hints, PodInfo
+    from k8slab.domain.scheduling.queueing import Event, Hints, PodInfo
 
 # -- repositories --------------------------------------------------------------
 
@@ -448,7 +448,7 @@ class ControllerPort(Protocol):
     `k8slab.application.Calendar` calls it, with the state's lock held.
 
     name : unique in a calendar; its stream of draws and its rows in the frames go by it
-    rank : its place among those that are due at one instant: see k8slab.application.calendar.Rank
+    rank : its place among those that are due at one instant: see k8slab.application.runtime.calendar.Rank
 
     One that sets `heeds_pods = False` is not woken by pods that merely come, are bound and
     succeed, though the state's version moves; long stretches of that may then be lived through at once.

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
-from k8slab.kernels import _compiling
+from k8slab.kernels._numba import compile_notice
 
 # Work that ends sooner shows nothing: a bar that flashes by only disturbs.
 PATIENCE_S: Final = 2.0
@@ -72,8 +72,8 @@ class ProgressBar:
             return
         _compiling_said = True
         if self._silent:
-            print(_compiling.MESSAGE, file=sys.stderr, flush=True)
-        self.say(_compiling.MESSAGE)
+            print(compile_notice.MESSAGE, file=sys.stderr, flush=True)
+        self.say(compile_notice.MESSAGE)
 
     def close(self) -> None:
         """Leave the bar as it stands."""
@@ -168,11 +168,11 @@ def progress_bar(
     """
     silent = not (show and (sys.stderr.isatty() or in_notebook()))
     bar = ProgressBar(label, total, silent=silent, told=show if told is None else told)
-    _compiling.listen(bar.say_compiling)
+    compile_notice.listen(bar.say_compiling)
     try:
         yield bar
     finally:
-        _compiling.forget(bar.say_compiling)
+        compile_notice.forget(bar.say_compiling)
         bar.close()
 
 

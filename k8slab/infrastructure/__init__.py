@@ -1,5 +1,6 @@
 """The adapters: repositories in memory, clocks, sources of health."""
 
+from k8slab._lazy import lazy_getattr
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
 from k8slab.infrastructure.health import FaultModel, ReportedHealth
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
@@ -15,3 +16,4 @@ __all__ = [
     "VirtualClock",
     "WallClock",
 ]
+__getattr__ = lazy_getattr(__name__)

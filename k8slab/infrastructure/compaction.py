@@ -12,7 +12,7 @@ import numpy as np
 
 from k8slab.domain.ports import IntentPort
 from k8slab.domain.row_map import RowMap
-from k8slab.infrastructure.entity_window import EntityWindow
+from k8slab.infrastructure.entity_view import EntityWindow
 from k8slab.state import ClusterState
 
 MIN_JOURNAL_ROWS: Final = 4096

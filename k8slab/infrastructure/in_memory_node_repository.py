@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from k8slab.domain.models import Node
-from k8slab.infrastructure.entity_window import EntityWindow
+from k8slab.infrastructure.entity_view import EntityWindow
 from k8slab.state import ClusterState
 
 

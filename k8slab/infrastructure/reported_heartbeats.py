@@ -8,7 +8,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.domain.detectors import FailureDetector
+from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, HealthSourcePort, NodeRepositoryPort

@@ -73,7 +73,7 @@ class ReportedMetrics:
         with self._lock:
             told = self._values.get(name, now_ns)
         if told is None:
-            from k8slab.domain.autoscaling.values import MetricUnavailable
+            from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 
             raise MetricUnavailable("no_value", f"nobody said what {name!r} is in the last minute")
         return (told[0],)

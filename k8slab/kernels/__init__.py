@@ -1,20 +1,30 @@
-"""Pure functions over arrays, compiled by numba: the caller's arrays in, the caller's array filled.
+"""Pure functions over arrays, compiled by numba. The caller provides the input and output arrays.
 
-Nobody loads numba before a kernel is needed. Most import one inside the function that calls it; who is called at each
-instant of a simulation says `kernels.timers.put(...)`, as the import statement takes longer than such a kernel.
+numba is imported only when a kernel is first needed. Most callers import a kernel inside the calling function. Code
+that runs at every simulation step uses the lazy attributes below instead, as in `kernels.timers.put(...)`, because an
+import statement takes longer than such a kernel.
 """
 
-from importlib import import_module
-from types import ModuleType
 from typing import TYPE_CHECKING
 
+from k8slab._lazy import exported_names, lazy_getattr
+
 if TYPE_CHECKING:
-    from k8slab.kernels import churn, claims, cluster_snapshot, course, draws, play, refit, scale_down, timers
+    from k8slab.kernels.node_autoscaling import cluster_snapshot as cluster_snapshot
+    from k8slab.kernels.node_autoscaling import node_claims as node_claims
+    from k8slab.kernels.node_autoscaling import repacking as repacking
+    from k8slab.kernels.node_autoscaling import scale_down as scale_down
+    from k8slab.kernels.runtime import fast_forward as fast_forward
+    from k8slab.kernels.runtime import keyed_random as keyed_random
+    from k8slab.kernels.runtime import pod_events as pod_events
+    from k8slab.kernels.runtime import timers as timers
+    from k8slab.kernels.scheduling import score_index as score_index
 
-__all__ = ["churn", "claims", "cluster_snapshot", "course", "draws", "play", "refit", "scale_down", "timers"]
+_EXPORTS = {
+    "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
+    "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "timers"],
+    "k8slab.kernels.scheduling": ["score_index"],
+}
 
-
-def __getattr__(name: str) -> ModuleType:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return import_module(f"{__name__}.{name}")
+__all__ = exported_names(_EXPORTS)
+__getattr__ = lazy_getattr(__name__, _EXPORTS)

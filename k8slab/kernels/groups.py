@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.choice import mix
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 
 Array = npt.NDArray[Any]
 

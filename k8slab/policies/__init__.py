@@ -10,6 +10,7 @@ from os.path import isfile
 from pathlib import Path as FilePath
 from typing import Any, Final
 
+from k8slab._lazy import lazy_getattr
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
 from k8slab.policies.policy import Decisions, Evaluation, Path, Policy, Ties
@@ -33,6 +34,7 @@ __all__ = [
     "score_plugin",
     "taint",
 ]
+__getattr__ = lazy_getattr(__name__)
 
 _FIT: Final = plugins.NodeResourcesFit()
 _SPREAD: Final = plugins.PodTopologySpread()

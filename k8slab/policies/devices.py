@@ -10,8 +10,8 @@ from k8slab.domain.columns import Codes, Ints
 from k8slab.domain.devices import GPU_MEMORY, MODEL_LABELS, MOST_DEVICES, WHOLE, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
-from k8slab.kernels import gpu as kernels
-from k8slab.kernels.gpu import Largest, Nodes, Scratch
+from k8slab.kernels.scheduling import gpu as kernels
+from k8slab.kernels.scheduling.gpu import Largest, Nodes, Scratch
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.gpu_shapes import Shape, counted, distinct_shapes, most_frequent, shapes_of, typical_of
 

@@ -24,7 +24,7 @@ from k8slab.domain.devices import (
 from k8slab.policies.snapshot import Crowd, Mask, Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
 
 # Smaller batches finish in NumPy before numba has loaded.
 _COMPILED_PODS: Final = 512
@@ -130,7 +130,7 @@ class GpuAllocation:
 
     def compiled(self, want: npt.ArrayLike) -> Gpus:
         """Return a copy of the state for a placement kernel whose classes request `want`."""
-        from k8slab.kernels.gpu_fit import Gpus
+        from k8slab.kernels.scheduling.gpu_fit import Gpus
 
         limit = request_limits(self.free, self.size).astype(np.float64)
         held = np.zeros(self.incoming.amounts.shape, dtype=np.int64)
@@ -159,7 +159,7 @@ class GpuAllocation:
             for pod, node_row in zip(rows.tolist(), node_rows.tolist(), strict=True):
                 self.move(crowd, pod, node_row, 1)
             return
-        from k8slab.kernels.gpu_fit import allocate_all
+        from k8slab.kernels.scheduling.gpu_fit import allocate_all
 
         allocate_all(self.free, rows.astype(np.int64), node_rows.astype(np.int64), pods.want, pods.amounts)
         pods.node[rows] = node_rows

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes, Ints
 from k8slab.domain.devices import MOST_DEVICES, SPEC_LABEL, WHOLE, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
-from k8slab.kernels.gpu import Shapes, Typical
+from k8slab.kernels.scheduling.gpu import Shapes, Typical
 from k8slab.policies.snapshot import numbered
 
 TYPICAL_PERCENT: Final = 95
@@ -64,7 +64,7 @@ def counted(shapes: Sequence[Shape], pod_shape: Ints) -> list[tuple[Shape, int]]
 def counted_shapes(typical: Any) -> tuple[Counted, ...]:
     """The shapes of a workload's pods, or of rows (mCPU, milli of each GPU, GPUs, models joined by |, pods), counted.
 
-    typical : a Workload, or rows: tuples, or a frame as `analysis.gpu.gpu_failures` gives
+    typical : a Workload, or rows: tuples, or a frame as `analysis.fgd.gpu.gpu_failures` gives
 
     Raises InputError for what is neither, and for a row that no pod can be.
     """
@@ -116,7 +116,7 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
 
 
 def typical_of(taken: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> Typical:
-    """Typical pods as kernels take them, with the tables of the exact form; see k8slab.kernels.gpu.
+    """Typical pods as kernels take them, with the tables of the exact form; see k8slab.kernels.scheduling.gpu.
 
     taken : shapes and how many pods have each
     pods  : how many there are altogether, those of other shapes too

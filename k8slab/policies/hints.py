@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.pod_spec import SpreadConstraint
-from k8slab.domain.queueing import Hints, PodInfo, in_tree_hints
+from k8slab.domain.scheduling.queueing import Hints, PodInfo, in_tree_hints
 from k8slab.policies.plugins import NodeAffinity, PodTopologySpread
 from k8slab.policies.policy import Policy
 

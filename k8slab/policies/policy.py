@@ -448,10 +448,10 @@ class Policy:
         PluginError where a user's plug-in misbehaves.
         """
         assert nodes.schema == pods.schema, f"nodes count {nodes.schema.names}, pods {pods.schema.names}"
-        from k8slab.policies import engine
+        from k8slab.policies.engine import dispatch
 
         rule = self.ties if ties is None else check_ties(ties)
-        return engine.place(self, nodes, pods, check_seed(seed), rule, path, progress, departures, search_start, beside)
+        return dispatch.place(self, nodes, pods, check_seed(seed), rule, path, progress, departures, search_start, beside)
 
 
 def _described(plugin: Any) -> dict[str, Any]:

@@ -16,7 +16,7 @@ import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import LEAVING
-from k8slab.domain.moving import TOLD_OF_PODS
+from k8slab.domain.node_autoscaling.disruption_labels import TOLD_OF_PODS
 from k8slab.domain.selectors import selects
 from k8slab.errors import InputError
 from k8slab.policies.filtering import fit_message, refused_one

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 import numpy as np
 
 from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.policies.plugins import Filter, Score

@@ -13,6 +13,8 @@ from typing import Any
 
 import numpy as np
 
+from k8slab._compat import released_name
+
 
 def code_hash(plugin: object) -> str:
     """sha256 of the code of a function, or of the methods of an object's class, and of what it reads from around it.
@@ -122,10 +124,11 @@ def _value_parts(value: Any, module: str, seen: set[int]) -> Iterator[str]:
     elif isinstance(function := _unwrapped(value), types.FunctionType) and function.__module__ == module:
         yield from _function_parts(function, seen)
     elif isinstance(value, types.ModuleType):
-        yield value.__name__
+        yield released_name(value.__name__)
     else:
         named = value if hasattr(value, "__qualname__") else type(value)
-        yield f"{named.__module__}.{named.__qualname__}"
+        # Released names keep the hashes in stored manifests valid after a module or class is renamed.
+        yield released_name(str(named.__module__), str(named.__qualname__))
 
 
 def _all_parts(values: Iterable[Any], module: str, seen: set[int]) -> Iterator[str]:

@@ -1,6 +1,6 @@
 """Pods tried on nodes that could be, by a policy's plug-ins one after another: for pods that look at other pods.
 
-The rules are those of kernels.refit, which does the same for pods that look at one node at a time.
+The rules are those of kernels.node_autoscaling.repacking, which does the same for pods that look at one node at a time.
 Without scores the lowest row that fits is taken; with them the best.
 """
 
@@ -13,7 +13,7 @@ import numpy as np
 
 from k8slab.domain.columns import Ints, NodeColumns, PlacedPods, PodColumns
 from k8slab.domain.devices import Held
-from k8slab.domain.node_template import NodeTemplate, with_templates
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.policies.plugins import Mask
 from k8slab.policies.plugins.pod_topology_spread import SKEWED
@@ -37,7 +37,7 @@ def fill_by_policy(
 def pack_by_policy(
     policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, groups: Sequence[Ints], most: int
 ) -> tuple[int, list[int]]:
-    """How many new nodes got a pod, and how many pods of each group found room; see kernels.refit.pack_new.
+    """How many new nodes got a pod, and how many pods of each group found room; see kernels.node_autoscaling.repacking.pack_new.
 
     groups : of each group the indices of its pods, in the order they are tried
     most   : so many new nodes at the most

@@ -1,16 +1,16 @@
-"""Admission before all of a run's pods: see k8slab.application.namespaces for what namespaces ask."""
+"""Admission before all of a run's pods: see k8slab.application.admission.namespaces for what namespaces ask."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from k8slab.application.admission import Admission
-from k8slab.application.evictor import GRACE_NS
-from k8slab.application.namespaces import LimitRange, Namespace, Quota, all_rules
+from k8slab.application.admission.controller import Admission
+from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
+from k8slab.application.disruption.evictor import GRACE_NS
 
 if TYPE_CHECKING:
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.world import World
 
 __all__ = ["LimitRange", "Namespace", "Quota", "build_admission"]
 

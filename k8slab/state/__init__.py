@@ -1,7 +1,9 @@
 """The cluster as columns: the one truth that everything reads and only its verbs write."""
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.ports import VERBS
 from k8slab.state.cluster_state import ClusterState
 from k8slab.state.journal import Journal
 
 __all__ = ["VERBS", "ClusterState", "Journal"]
+__getattr__ = lazy_getattr(__name__)

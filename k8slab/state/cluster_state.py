@@ -15,8 +15,8 @@ from k8slab.state.bound_rows import BoundRows
 from k8slab.state.columns import PENDING, RUNNING, SUCCEEDED
 from k8slab.state.invariants import check
 from k8slab.state.journal import Journal
-from k8slab.state.node_verbs import NodeVerbs
-from k8slab.state.pod_verbs import PodVerbs
+from k8slab.state.node_mutations import NodeVerbs
+from k8slab.state.pod_mutations import PodVerbs
 
 # What `play` carries out, as its kernel numbers it.
 _KINDS: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
@@ -67,14 +67,14 @@ class ClusterState(NodeVerbs, PodVerbs):
         """
         with self.lock:
             kinds, firsts = _PLAYED.take(verbs), np.empty(len(verbs), dtype=np.int64)
-            entries = kernels.play.batches(at_ns, kinds, firsts)
+            entries = kernels.pod_events.batches(at_ns, kinds, firsts)
             assert entries >= 0, f"instants aren't sorted, or one of {sorted({VERBS[v] for v in verbs})} isn't played"
-            columns = kernels.play.Cluster(
+            columns = kernels.pod_events.Cluster(
                 self._allocatable.whole, self._requested.whole, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
                 self.pod_runs_ns, self.pod_ready_ns, self.pod_unready_ns, self.pod_startup_ns,
             )  # fmt: skip
-            wrong = kernels.play.play(at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force)
+            wrong = kernels.pod_events.play(at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force)
             if wrong >= 0:
                 raise StateConflict(
                     f"cannot play {VERBS[verbs[wrong]]} of pod row {pod_rows[wrong]} on node row {node_rows[wrong]} at "

@@ -12,8 +12,8 @@ from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Ints, Names, Tole
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import StateConflict
+from k8slab.state.accounting import Holding
 from k8slab.state.columns import FAILED, PENDING, RUNNING, SUCCEEDED, PodRows
-from k8slab.state.holding import Holding
 from k8slab.state.inputs import as_amounts, as_codes, as_priorities, refuse_clashes, same_length
 
 

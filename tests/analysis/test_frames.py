@@ -15,19 +15,19 @@ import pytest
 
 import k8slab
 from k8slab import raft
-from k8slab.analysis import gpu
+from k8slab.analysis.fgd import gpu
 from k8slab.analysis.frames import FRAMES, check_frame, describe
 from k8slab.analysis.utilization import stranded, utilization_over_time, utilization_quantiles
 from k8slab.application import QueuedScheduler, SchedulingQueue
-from k8slab.application.vertical_recommender import VerticalRecommender
+from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
 from k8slab.domain.columns import Codes
-from k8slab.domain.queueing import PodInfo
+from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.errors import UnknownName
-from k8slab.experiments.conformance import CaseResult, Conformance, suite
-from k8slab.experiments.reproduce import reproduce_fgd
-from k8slab.experiments.what_if import weight_flips
+from k8slab.experiments.conformance.runner import CaseResult, Conformance, suite
+from k8slab.experiments.fgd.reproduce import reproduce_fgd
+from k8slab.experiments.scheduling.weight_flips import weight_flips
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.simulation.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from tests.support.detection_runs import small_run
 from tests.support.placements import small_placement
 from tests.support.store_runs import stored_run
@@ -180,9 +180,9 @@ def gpu_frames() -> dict[str, Any]:
 
 def scaling_frames() -> dict[str, Any]:
     """An hour in which a deployment has too few pods for its load."""
-    from k8slab.simulation.autoscalers import HorizontalAutoscaler
-    from k8slab.simulation.usage import Load
-    from k8slab.simulation.workloads import Deployment
+    from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+    from k8slab.simulation.workloads.specs import Deployment
+    from k8slab.simulation.workloads.usage import Load
 
     web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, load=Load("2"))
     run = k8slab.Simulation(
@@ -241,7 +241,7 @@ def moving_frames() -> dict[str, Any]:
 
 def living_frames() -> dict[str, Any]:
     """An hour of a deployment that asks too much, and the same under another policy."""
-    from k8slab.simulation.workloads import Deployment
+    from k8slab.simulation.workloads.specs import Deployment
 
     web = Deployment("web", {"cpu": "20", "memory": "1Gi"}, replicas=9)
     run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3, seed=0), web).run(until="1h")

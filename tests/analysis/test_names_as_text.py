@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from k8slab.analysis.page import svg
 from k8slab.domain.notices import Notice
-from k8slab.experiments.scenario import parse_scenario
+from k8slab.experiments.runtime.scenario import parse_scenario
 
 NAME = "_$x_$<u>节"
 

@@ -27,7 +27,7 @@ from k8slab.kernels.utilization import (
     utilization,
     window_means,
 )
-from tests.naive_utilization import (
+from tests.reference.naive_utilization import (
     naive_dominant_and_spread,
     naive_quantile,
     naive_stranded,

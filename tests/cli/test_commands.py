@@ -192,7 +192,7 @@ def test_pods_that_fit_nowhere_are_a_result_and_an_error(command: list[str], inp
 
 def test_an_unwritable_folder_is_found_before_the_work(inputs, tmp_path, monkeypatch):
     (tmp_path / "file").write_text("mine")
-    monkeypatch.setattr(import_module("k8slab.experiments.compare"), "compare", lambda *_, **__: pytest.fail("ran"))
+    monkeypatch.setattr(import_module("k8slab.experiments.scheduling.compare"), "compare", lambda *_, **__: pytest.fail("ran"))
     arguments = ["compare", *inputs, "--out", str(tmp_path / "file")]
     fails(*arguments, message="cannot write into the folder")
     assert (tmp_path / "file").read_text() == "mine"
@@ -324,7 +324,7 @@ def test_ctrl_c_while_the_report_is_drawn_says_what_is_saved(
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("k8slab.analysis.report.render", interrupted)
+    monkeypatch.setattr("k8slab.analysis.scheduling.report.render", interrupted)
     result = run("compare", *inputs, "-p", "best-fit", "-p", "first-fit", "--seeds", "2", "--out", str(tmp_path))
     assert result.exit_code == 2
     assert "all 4 runs are saved in" in result.stderr

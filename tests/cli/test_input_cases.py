@@ -24,7 +24,7 @@ from typer.testing import CliRunner
 from k8slab.cli import app
 from tests.support.paths import ROOT
 
-FOLDER = ROOT / "tests" / "input_cases"
+FOLDER = ROOT / "tests" / "cli" / "input_cases"
 CASES = json.loads((FOLDER / "cases.json").read_text(encoding="utf-8"))
 
 

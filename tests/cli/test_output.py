@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab.cli import app
 from k8slab.errors import OutputError
-from k8slab.experiments.scenario import load_scenario
+from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.files.output import OutputFolder
 from tests.support.dumps import dump, node, pod
 from tests.support.folders import contents, file_size_limit
@@ -33,7 +33,7 @@ REPRODUCE = ("reproduce", "fgd", "-p", "05-BestFit", "--seed", "42")
 def project(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    monkeypatch.setattr("k8slab.analysis.simulation_report.picture", lambda *_: {"alt": "", "src": "x" * 100_000})
+    monkeypatch.setattr("k8slab.analysis.runtime.report.picture", lambda *_: {"alt": "", "src": "x" * 100_000})
     Path("s.toml").write_text(SCENARIO)
     Path("nodes.csv").write_text("node,cpu,memory\n节点,4,8Gi\n", encoding="utf-8")
     Path("pods.csv").write_text("pod,cpu,memory,arrival_ns,duration_ns\n=1+1,1,1Gi,0,60000000000\n")
@@ -168,7 +168,7 @@ def test_result_of_another_command_is_replaced_and_other_files_stay():
 
 
 def test_ctrl_c_during_the_second_policy_saves_the_first_run(monkeypatch):
-    monkeypatch.setattr("k8slab.experiments.simulation_run.Run.counterfactual", raising(KeyboardInterrupt))
+    monkeypatch.setattr("k8slab.experiments.runtime.run.Run.counterfactual", raising(KeyboardInterrupt))
     result = CliRunner().invoke(app, [*SIMULATE, "--against", "best-fit"])
     assert result.exit_code == 2
     assert "the frames of the finished run are saved" in result.stderr

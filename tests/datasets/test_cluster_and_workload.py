@@ -16,7 +16,7 @@ from k8slab.analysis.frames import check_frame
 from k8slab.datasets import ZONE
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.errors import InputError, OutputError, QuantityError
-from tests.strategies import examples
+from tests.support.strategies import examples
 
 GIB = 2**30
 

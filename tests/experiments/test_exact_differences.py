@@ -5,7 +5,7 @@ import pytest
 
 import k8slab
 from k8slab.analysis import check_frame
-from k8slab.analysis.report import render
+from k8slab.analysis.scheduling.report import render
 from k8slab.experiments import statistics
 
 CLUSTER = k8slab.Cluster.synthetic(12, seed=3)

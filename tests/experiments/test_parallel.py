@@ -15,8 +15,8 @@ import pytest
 
 from k8slab import errors
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
-from k8slab.experiments import side_by_side as module
-from k8slab.experiments.side_by_side import side_by_side
+from k8slab.experiments import parallel as module
+from k8slab.experiments.parallel import side_by_side
 
 
 def squared_by(number):
@@ -78,7 +78,7 @@ def test_closing_the_iterator_cancels_running_tasks(tmp_path):
 
 
 SCRIPT = """
-from k8slab.experiments.side_by_side import side_by_side
+from k8slab.experiments.parallel import side_by_side
 
 class Mine:
     def __call__(self, number):
@@ -103,7 +103,7 @@ def test_every_error_goes_from_one_process_to_another():
 
 INTERRUPTED = """
 import time
-from k8slab.experiments.side_by_side import side_by_side
+from k8slab.experiments.parallel import side_by_side
 
 print("begins", flush=True)
 try:
@@ -129,7 +129,7 @@ def test_ctrl_c_ends_them_without_a_word(after_s, tmp_path):
 
 BUSY_WORKERS = """
 import os
-from k8slab.experiments.side_by_side import side_by_side
+from k8slab.experiments.parallel import side_by_side
 
 def work(_):
     os.write(1, b"working\\n")

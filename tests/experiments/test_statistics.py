@@ -22,7 +22,7 @@ from k8slab.experiments.statistics import (
     seeds_needed,
     sign_flip_p,
 )
-from tests.strategies import at_least
+from tests.support.strategies import at_least
 
 samples = st.lists(st.floats(-1e6, 1e6), min_size=2, max_size=12)
 

@@ -8,9 +8,9 @@ from types import FunctionType, ModuleType, SimpleNamespace
 
 import pytest
 
-from k8slab.application.namespaces import Namespace, Quota
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
+from k8slab.application.admission.namespaces import Namespace, Quota
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import StateConflict
 from k8slab.facade import OWN_NODES, KubernetesOrchestrator
 from k8slab.infrastructure import (
@@ -23,7 +23,7 @@ from k8slab.infrastructure import (
 from k8slab.policies import policy
 from k8slab.simulation import HorizontalAutoscaler
 from k8slab.state import ClusterState
-from tests.orchestrators import Trio, pod
+from tests.support.orchestrators import Trio, pod
 
 NAMESPACES = [Namespace(name="default", quotas=[Quota(hard={"pods": 500})])]
 # Random tie-breaks in preemption are seeded by row number, so compaction changes them.

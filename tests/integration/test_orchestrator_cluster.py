@@ -10,8 +10,8 @@ from dataclasses import replace
 
 import pytest
 
-from k8slab.domain.autoscaling.values import HorizontalPodAutoscaler
 from k8slab.domain.models import AutoScalingConfig, ConsensusRole, NodeState, PodPhase
+from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.raft import MemoryLogStore
 from k8slab.domain.raft.errors import MembershipError, MemberStopped, NotCommitted, NotLeader
 from k8slab.errors import InputError
@@ -19,7 +19,7 @@ from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
 from k8slab.infrastructure.replicated import STATE_VERBS
 from k8slab.state import ClusterState
-from tests.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, told
+from tests.support.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, told
 
 
 def story(trio):

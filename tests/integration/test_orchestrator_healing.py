@@ -5,14 +5,14 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from k8slab.domain.detectors import PhiAccrual
+from k8slab.domain.health.detectors import PhiAccrual
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.models import NodeState, PodPhase
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.infrastructure import LocalNetwork
-from tests.orchestrators import Fatal, Trio, deploy_once, mind, pod
+from tests.support.orchestrators import Fatal, Trio, deploy_once, mind, pod
 
 PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))}
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from k8slab.application import ConsensusManager
-from k8slab.domain.autoscaling.values import HorizontalPodAutoscaler
+from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import AutoScalingConfig
-from k8slab.domain.probe_times import Probes
+from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.raft import MemoryLogStore
 from k8slab.errors import InputError, StateConflict
 from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
-from tests.orchestrators import Trio, deploy_once, mind, pod, told
+from tests.support.orchestrators import Trio, deploy_once, mind, pod, told
 
 EVERY = 40
 

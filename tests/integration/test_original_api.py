@@ -32,8 +32,8 @@ from k8slab.domain.models import (
     ScalingDirection,
     SelfHealingEvent,
 )
+from k8slab.domain.pod_autoscaling.threshold import next_to_leave, threshold_direction, utilization_percent
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec, PodTerm, Requirement
-from k8slab.domain.scaling import next_to_leave, threshold_direction, utilization_percent
 from k8slab.errors import InputError
 from k8slab.infrastructure import (
     FaultModel,
@@ -42,7 +42,7 @@ from k8slab.infrastructure import (
     ReportedHealth,
     VirtualClock,
 )
-from tests.repositories import PAIRS, assert_accounts_balance, plain, pod, shared
+from tests.support.repositories import PAIRS, assert_accounts_balance, plain, pod, shared
 
 RUNNING, PENDING, FAILED, SUCCEEDED = PodPhase.RUNNING, PodPhase.PENDING, PodPhase.FAILED, PodPhase.SUCCEEDED
 
@@ -911,7 +911,7 @@ def test_a_silent_node_of_the_fault_model_comes_back():
 
 
 def test_monitoring_runs_in_the_background_until_stopped(monkeypatch):
-    monkeypatch.setattr("k8slab.application.health_monitor.INTERVAL_S", 0.01)
+    monkeypatch.setattr("k8slab.application.health.monitor.INTERVAL_S", 0.01)
     pods, nodes = shared()
     nodes.save_node(node("n", last_heartbeat=START))
     found = threading.Event()

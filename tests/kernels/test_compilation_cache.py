@@ -16,18 +16,18 @@ from numba import version_info
 from numba.core.errors import TypingError
 
 import k8slab
-from k8slab.kernels import _compiling, _jit, _sources
-from k8slab.kernels._jit import borrowing_kernel, kernel
+from k8slab.kernels._numba import compile_notice, jit, sources
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
 
 INNER = """
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 
 @kernel
 def times(x):
     return {} * x
 """
 OUTER = """
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.inner import times
 
 @kernel
@@ -35,8 +35,8 @@ def run(x):
     return times(x) + 1
 """
 ASK = """
-from k8slab.kernels import _compiling
-_compiling.listen(lambda: print("compiling"))
+from k8slab.kernels._numba import compile_notice
+compile_notice.listen(lambda: print("compiling"))
 from k8slab.kernels.outer import run
 print(run(20))
 """
@@ -47,8 +47,8 @@ def package(tmp_path: Path) -> Path:
     """A copy of the kernels' folder with a kernel that calls one of another file."""
     source, copy = Path(k8slab.__file__).parent, tmp_path / "site" / "k8slab"
     (copy / "kernels").mkdir(parents=True)
-    parts = [f"kernels/{path.name}" for path in (source / "kernels").glob("_*.py")]
-    for name in ("__init__.py", *parts):
+    shutil.copytree(source / "kernels/_numba", copy / "kernels/_numba", ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("__init__.py", "_compat.py", "_compat.toml", "_lazy.py", "kernels/__init__.py"):
         shutil.copy(source / name, copy / name)
     write(copy, "inner", INNER.format(2))
     write(copy, "outer", OUTER)
@@ -90,7 +90,7 @@ def test_a_changed_inner_file_is_compiled_anew_and_an_unchanged_one_is_found(pac
     "importing",
     [
         "from k8slab.kernels.inner import times",
-        "from k8slab.kernels import (\n    _compiling, inner,\n)\ntimes = inner.times",
+        "from k8slab.kernels import (\n    _numba, inner,\n)\ntimes = inner.times",
         "import k8slab.kernels.inner as inner\ntimes = inner.times",
         "from .inner import times",
     ],
@@ -105,7 +105,7 @@ def test_only_the_files_that_a_kernel_imports_count(package, importing):
 
 
 def stamped(package, name):
-    return _sources.dependencies(package / "kernels" / f"{name}.py", package / "kernels")
+    return sources.dependencies(package / "kernels" / f"{name}.py", package / "kernels")
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_cache_key_follows_imports_into_subpackages(package, importing):
     write(package, "a/b/deep", "from ... import inner")
     write(package, "a/top", importing)
     names = {path.name for path in stamped(package, "a/top")}
-    assert {"top.py", "deep.py", "inner.py", Path(_jit.__file__).name} < names
+    assert {"top.py", "deep.py", "inner.py", Path(jit.__file__).name} < names
     assert "outer.py" not in names
 
 
@@ -175,7 +175,7 @@ def test_failed_cache_write_never_leaves_stale_code(package):
 
 
 def test_kernels_compile_without_numbas_cache_internals(monkeypatch):
-    monkeypatch.setitem(sys.modules, "k8slab.kernels._cache", None)
+    monkeypatch.setitem(sys.modules, "k8slab.kernels._numba.cache", None)
     assert doubled(21) == (42, False)
 
 
@@ -209,7 +209,7 @@ def test_a_kernel_gives_the_same_to_python_and_to_kernels():
 
 def compiled_here(function):
     """A kernel of its own that is found on no disk."""
-    return _jit._dispatcher(function.py_func, {"error_model": "numpy", "nogil": True}, version_info.short)
+    return jit._dispatcher(function.py_func, {"error_model": "numpy", "nogil": True}, version_info.short)
 
 
 def test_a_called_kernel_is_compiled_once_for_numbers_written_out_and_others():
@@ -358,31 +358,31 @@ def test_where_nothing_can_be_written_each_process_compiles(package, tmp_path):
 
 def test_the_listener_is_told_once():
     told: list[str] = []
-    _compiling.listen(lambda: told.append("once"))
-    _compiling.tell()
-    _compiling.tell()
+    compile_notice.listen(lambda: told.append("once"))
+    compile_notice.tell()
+    compile_notice.tell()
     assert told == ["once"]
 
 
 @pytest.mark.parametrize(("listens", "looks", "said"), [(False, True, 1), (False, False, 0), (True, True, 0)])
 def test_who_sits_before_the_screen_is_told_where_nobody_listens(listens, looks, said, monkeypatch, capsys):
-    monkeypatch.setattr(_compiling, "_told", False)
-    monkeypatch.setattr(_compiling, "_listeners", [lambda: None] if listens else [])
+    monkeypatch.setattr(compile_notice, "_told", False)
+    monkeypatch.setattr(compile_notice, "_listeners", [lambda: None] if listens else [])
     monkeypatch.setattr(sys.stderr, "isatty", lambda: looks, raising=False)
     monkeypatch.delitem(sys.modules, "ipykernel", raising=False)
     for _ in range(2):
-        _compiling.tell()
-    assert capsys.readouterr().err == f"{_compiling.MESSAGE}\n" * said
+        compile_notice.tell()
+    assert capsys.readouterr().err == f"{compile_notice.MESSAGE}\n" * said
 
 
 def test_a_numba_that_was_not_tried_compiles_its_own_way():
     def add(a, b):
         return a + b
 
-    from k8slab.kernels._calling import Kernel
+    from k8slab.kernels._numba.dispatcher import Kernel
 
-    assert version_info.short in _jit._TRIED
-    tried, untried = (_jit._dispatcher(add, {"nogil": True}, version) for version in (version_info.short, (0, 61)))
+    assert version_info.short in jit._TRIED
+    tried, untried = (jit._dispatcher(add, {"nogil": True}, version) for version in (version_info.short, (0, 61)))
     assert isinstance(tried, Kernel)
     assert not isinstance(untried, Kernel)
     assert tried(1, 2) == untried(1, 2) == 3

@@ -18,9 +18,9 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, PodSpec, PodTerm, Requirement
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
-from k8slab.experiments.placement import columns
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies import Evaluation, Policy, plugins
-from k8slab.policies.placer import Placer
+from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.preemption import DefaultPreemption
 
 KUBE = k8slab.policy("kube-default").with_ties("lowest")

@@ -9,12 +9,13 @@ import pytest
 import k8slab
 from k8slab.domain.devices import default_allocation, request_limits
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.errors import UnknownName
-from k8slab.experiments.scenario import scenario_of
-from k8slab.kernels import gpu_fit
-from k8slab.policies import gpu_policy_names, player, victims
+from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.kernels.scheduling import gpu_fit
+from k8slab.policies import gpu_policy_names
 from k8slab.policies.feasibility import gpu_model_matters, suits_fgd
+from k8slab.policies.incremental import indexed_placer, victims
 from k8slab.policies.plugins import GpuDevices
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.routing import RoutedPolicy
@@ -211,7 +212,7 @@ def simulate_churn(policy, seed):
 @pytest.mark.parametrize("seed", range(3))
 def test_compiled_simulation_matches_numpy(seed, monkeypatch):
     compiled = simulate_churn("kube-default", seed)
-    monkeypatch.setattr(player, "may_look_node_by_node", lambda *_: False)
+    monkeypatch.setattr(indexed_placer, "may_look_node_by_node", lambda *_: False)
     monkeypatch.setattr(victims, "knows_rules", lambda _: False)
     assert compiled.equals(simulate_churn("kube-default", seed))
     assert compiled["evictions"].any()

@@ -13,15 +13,15 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab.datasets import Cluster, Workload
 from k8slab.errors import InputError
-from k8slab.experiments.fgd_run import POLICIES, run_fgd
-from k8slab.experiments.fgd_trace import read_trace
-from k8slab.experiments.placement import columns
+from k8slab.experiments.fgd.run import POLICIES, run_fgd
+from k8slab.experiments.fgd.trace import read_trace
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies import gpu_policy_names, plugins, policy
 from k8slab.policies.gpu_shapes import typical_of
-from tests import naive_gpu as naive
-from tests.strategies import examples
+from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS, pod_of
 from tests.support.gpu_inputs import cluster_of, workload_of
+from tests.support.strategies import examples
 
 SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random"}
 

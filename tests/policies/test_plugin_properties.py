@@ -14,19 +14,19 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from k8slab.datasets import Cluster, Workload
-from k8slab.experiments.conform_kube_scheduler import actual
-from k8slab.experiments.placement import columns
+from k8slab.experiments.conformance.kube_scheduler import actual
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies.policy import Policy
 from k8slab.policies.profile import policy_from_configuration
 from k8slab.policies.snapshot import Snapshot
-from tests.kube.filters import spread_constraints
-from tests.kube.generate import PLUGINS, mixed_scenarios, nodes, random_scenario, scenarios
-from tests.kube.objects import Cluster as TwinCluster
-from tests.kube.objects import Pod as TwinPod
-from tests.kube.scenario import differences, expectation
-from tests.kube.scores import image_name
-from tests.strategies import at_least
+from tests.reference.kube.filters import spread_constraints
+from tests.reference.kube.generate import PLUGINS, mixed_scenarios, nodes, random_scenario, scenarios
+from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Pod as TwinPod
+from tests.reference.kube.scenario import differences, expectation
+from tests.reference.kube.scores import image_name
 from tests.support.snapshots import Json, kept
+from tests.support.strategies import at_least
 
 CATEGORIES = ("mixed", "preemption", "sequence", "gates")
 NEW = "new"

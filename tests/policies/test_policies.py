@@ -13,10 +13,10 @@ from k8slab import policies
 from k8slab.domain.columns import NOT_STARTED, Codes, Names, NodeColumns, PodColumns, Taint, Toleration
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies import engine, tree
+from k8slab.policies.engine import dispatch, tree
 from k8slab.policies.policy import draw01
-from tests import naive
-from tests.strategies import EXACT, clusters, examples, problems, workloads
+from tests.reference import naive
+from tests.support.strategies import EXACT, clusters, examples, problems, workloads
 from tests.support.taints import dislikes
 
 ZONE = "topology.kubernetes.io/zone"
@@ -96,7 +96,7 @@ def test_every_path_decides_as_the_naive_loop(name, problem, seed, ties):
 @given(problem=problems(2**49), seed=SEEDS)
 def test_amounts_beyond_exact_floats_are_decided_in_integers(name, problem, seed):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(engine, "SMALL_PODS", -1)  # so that the size alone sends nothing to numpy
+        patch.setattr(dispatch, "SMALL_PODS", -1)  # so that the size alone sends nothing to numpy
         assert placed(policies.policy(name), *problem, seed=seed) == naive.place(name, *problem, seed)
 
 

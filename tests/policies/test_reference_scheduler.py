@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.kube.filters import Constraint, default_selector
-from tests.kube.objects import PREFERRED, REQUIRED, Cluster, Node, Pod, node_selector_matches
-from tests.kube.scenario import differences, expectation
+from tests.reference.kube.filters import Constraint, default_selector
+from tests.reference.kube.objects import PREFERRED, REQUIRED, Cluster, Node, Pod, node_selector_matches
+from tests.reference.kube.scenario import differences, expectation
 from tests.support.paths import SHARED
 
 RECORDED = SHARED / "conformance" / "kube-scheduler"

@@ -10,17 +10,17 @@ import pytest
 import k8slab
 from k8slab import Cluster, Workload
 from k8slab.domain.columns import Codes
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.errors import InputError, InputWarning, UnknownName
-from k8slab.experiments.what_if import weight_flips
+from k8slab.experiments.scheduling.weight_flips import weight_flips
 from k8slab.policies.profile import policy_from_configuration
 from k8slab.policies.routing import RoutedPolicy
-from k8slab.simulation.instance_types import InstanceType, NodeGroup, cluster_of
-from k8slab.simulation.node_autoscalers import ClusterAutoscaler
-from k8slab.simulation.workloads import Deployment, Job
-from tests.kube import objects
-from tests.kube.generate import FEATURES, Maker
-from tests.kube.scenario import step
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, cluster_of
+from k8slab.simulation.workloads.specs import Deployment, Job
+from tests.reference.kube import objects
+from tests.reference.kube.generate import FEATURES, Maker
+from tests.reference.kube.scenario import step
 from tests.support.profiles import DEFAULT, PACKING, ZONES, pinned
 
 NO_PREEMPTION = {"plugins": {"postFilter": {"disabled": [{"name": "*"}]}}}

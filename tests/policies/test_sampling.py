@@ -13,18 +13,18 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab import Cluster, Workload, policies
 from k8slab.errors import InputError
-from k8slab.experiments.placement import columns
-from k8slab.policies.run import Run, place_stepwise
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.policies.engine.stepwise import Run, place_stepwise
 from k8slab.policies.sampling import Sampling, node_order
-from tests.kube.objects import Cluster as TwinCluster
-from tests.kube.objects import Pod
-from tests.kube.sampling import Search
-from tests.kube.scenario import step
-from tests.scenarios import cluster_of, policy_of, sequences, workload_of
-from tests.strategies import examples
+from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Pod
+from tests.reference.kube.sampling import Search
+from tests.reference.kube.scenario import step
 from tests.support.constrained_pods import inputs_of
 from tests.support.constrained_pods import node as node_of
 from tests.support.constrained_pods import pod as pod_of
+from tests.support.scenarios import cluster_of, policy_of, sequences, workload_of
+from tests.support.strategies import examples
 
 PERCENTAGES = st.sampled_from([0, 1, 30, 50, 70, 100])
 AT_LEAST = st.integers(1, 4)

@@ -16,7 +16,7 @@ from k8slab import Cluster, Workload, schedule
 from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.experiments.placement import columns
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies.plugins import (
     BestFit,
     Decision,

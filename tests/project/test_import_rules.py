@@ -266,7 +266,7 @@ def test_the_reader_of_clocks_and_dice_sees_them(code, what):
 
 
 def test_nothing_prints_but_the_command_the_progress_bar_and_who_tells_of_compiling():
-    allowed = ("experiments/progress.py", "kernels/_compiling.py")
+    allowed = ("experiments/progress.py", "kernels/_numba/compile_notice.py")
     wrong = [
         f"k8slab/{file}:{node.lineno}"
         for file, tree in sources()
@@ -311,7 +311,7 @@ def test_the_public_names():
 
 
 def test_what_readme_names_by_attribute_is_there_at_once():
-    names = "k8slab.infrastructure.LocalNetwork, k8slab.analysis.frames.FRAMES, k8slab.analysis.gpu.gpu_curves"
+    names = "k8slab.infrastructure.LocalNetwork, k8slab.analysis.frames.FRAMES, k8slab.analysis.fgd.gpu.gpu_curves"
     assert python(f"import k8slab; print(len(({names})))") == "3"
 
 

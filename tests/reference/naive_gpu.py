@@ -1,4 +1,4 @@
-"""The slow twins of kernels.gpu: one pod, one node, one device, one typical pod at a time."""
+"""The slow twins of kernels.scheduling.gpu: one pod, one node, one device, one typical pod at a time."""
 
 from __future__ import annotations
 

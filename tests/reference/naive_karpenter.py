@@ -27,7 +27,7 @@ class Wish:
 
 @dataclass
 class Problem:
-    """As kernels.claims has it, as lists.
+    """As kernels.node_autoscaling.node_claims has it, as lists.
 
     rules, wishes : of each pod, what it requires and what it prefers; empty where no pod looks at others
     app, home     : of each pod; the node that it runs on, -1 for none

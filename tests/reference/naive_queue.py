@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.queueing import Hints, PodDeleted, PodInfo, PodUpdated, QueuedPodInfo, hint
+from k8slab.domain.scheduling.queueing import Hints, PodDeleted, PodInfo, PodUpdated, QueuedPodInfo, hint
 from k8slab.errors import StateConflict
 
 WAITING = ("backoff", "error", "unschedulable")

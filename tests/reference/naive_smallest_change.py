@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Any
 
-from tests.kube.filters import prepare
-from tests.kube.objects import REQUIRED, Cluster, Node, Pod
-from tests.kube.scenario import turned_down
+from tests.reference.kube.filters import prepare
+from tests.reference.kube.objects import REQUIRED, Cluster, Node, Pod
+from tests.reference.kube.scenario import turned_down
 
 Json = dict[str, Any]
 Atom = tuple[Any, ...]

@@ -19,7 +19,7 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity, StateConflict
 from k8slab.state import VERBS, ClusterState, Journal
 from k8slab.state.tables import Column, NameTable
-from tests.strategies import examples
+from tests.support.strategies import examples
 
 PENDING, RUNNING, SUCCEEDED, FAILED, _ = range(len(POD_PHASES))
 READY, NOT_READY, _, CORDONED = range(len(NODE_STATES))

@@ -16,13 +16,13 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, SLICINGS, device_capacity, fullest, idlest
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
-from k8slab.experiments.relaxed_pod import as_it_is
+from k8slab.experiments.scheduling.relaxed_pod import as_it_is
 from k8slab.policies import policy
 from k8slab.state import ClusterState
-from tests import naive_gpu as naive
-from tests.strategies import examples
+from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS
 from tests.support.gpu_inputs import cluster_of, workload_of
+from tests.support.strategies import examples
 
 GPUS = ResourceSchema.of(["gpu"])
 FINISHED = 2

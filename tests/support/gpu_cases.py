@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from tests import naive_gpu as naive
+from tests.reference import naive_gpu as naive
 
 MODELS = ("T4", "P100")
 SHAPES = st.tuples(

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from k8slab.simulation.dice import Dice
+from k8slab.simulation.raft.rng import Dice
 
 CORE = "k8slab.domain.raft"
 LAB = "k8slab.simulation.raft"
@@ -129,7 +129,7 @@ def mutated(mutant: Mutant) -> Iterator[ModuleType]:
     finder = _Finder(mutant)
     sys.meta_path.insert(0, finder)
     try:
-        yield import_module(f"{LAB}_lab")
+        yield import_module(f"{LAB}.lab")
     finally:
         sys.meta_path.remove(finder)
         for name in [name for name in sys.modules if name.startswith((CORE, LAB))]:
@@ -175,7 +175,7 @@ def runs(lab: ModuleType, family: str, seeds: range) -> Iterator[Any]:
     if family == "random":
         yield from lab.RaftLab().search(seeds)
         return
-    faults = sys.modules[f"{LAB}_faults"]
+    faults = sys.modules[f"{LAB}.faults"]
     for seed in seeds:
         schedule, config = (figure_8 if family == "figure 8" else swap)(lab, faults, seed)
         yield lab.play(schedule, config)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import k8slab
 from k8slab.simulation import Deployment, PodStream, Store
-from k8slab.simulation.arrivals import Poisson
+from k8slab.simulation.workloads.arrivals import Poisson
 
 
 def simulation(store, **more):

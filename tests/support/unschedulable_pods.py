@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from k8slab import Cluster, Workload
-from k8slab.experiments.placement import columns
-from tests.kube.objects import REQUIRED
-from tests.naive_smallest_change import Json
+from k8slab.experiments.scheduling.placement import columns
+from tests.reference.kube.objects import REQUIRED
+from tests.reference.naive_smallest_change import Json
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 

@@ -21,8 +21,8 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins import GpuDevices
 
 if TYPE_CHECKING:
-    from k8slab.experiments.placement import Placement
-    from k8slab.experiments.retrace import Retrace
+    from k8slab.experiments.scheduling.placement import Placement
+    from k8slab.experiments.scheduling.replay import Retrace
     from k8slab.policies.devices import DeviceTable
 
 _MEANING: Final = {
@@ -64,7 +64,7 @@ def gpu_curves(placement: Placement) -> pd.DataFrame:
 
 def gpu_classes(placement: Placement) -> pd.DataFrame:
     """Idle GPUs at the end by what keeps typical pods from them: a row for each of the seven classes."""
-    from k8slab.kernels import gpu as kernels
+    from k8slab.kernels.scheduling import gpu as kernels
 
     table: DeviceTable = _retrace(placement).before(len(placement)).devices
     sums, one = np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
@@ -164,7 +164,7 @@ def _shape_text(cpu: int, milli: int, gpus: int, models: str) -> str:
 
 def _retrace(placement: Placement) -> Retrace:
     """The placement from before its first pod on, with devices whatever its policy."""
-    from k8slab.experiments.retrace import Retrace
+    from k8slab.experiments.scheduling.replay import Retrace
 
     own = next((item for item in placement.policy.filters if isinstance(item, GpuDevices)), GpuDevices())
     snapshot = placement.snapshot(0, replace(placement.policy, filters=(own,), scores=()))

@@ -17,7 +17,7 @@ from k8slab.analysis import style
 from k8slab.analysis.page import Draw, picture, template
 
 if TYPE_CHECKING:
-    from k8slab.experiments.reproduction import Reproduction
+    from k8slab.experiments.fgd.reproduction import Reproduction
 
 # A policy has its colour whoever else is drawn.
 _ORDER: Final = ("06-FGD", "05-BestFit", "04-GpuPacking", "03-GpuClustering", "02-DotProd", "01-Random")

@@ -10,13 +10,13 @@ from typing import Final
 
 import pandas as pd
 
+from k8slab.analysis.frames.autoscaling import ELASTIC
 from k8slab.analysis.frames.column import Column, percent_column, resource_column, stem_of, texts
-from k8slab.analysis.frames.comparing import COMPARING
-from k8slab.analysis.frames.consensus import CONSENSUS
-from k8slab.analysis.frames.elastic import ELASTIC
-from k8slab.analysis.frames.placing import PLACING
-from k8slab.analysis.frames.reproducing import REPRODUCING
-from k8slab.analysis.frames.running import RUNNING
+from k8slab.analysis.frames.comparisons import COMPARING
+from k8slab.analysis.frames.fgd import REPRODUCING
+from k8slab.analysis.frames.raft import CONSENSUS
+from k8slab.analysis.frames.runtime import RUNNING
+from k8slab.analysis.frames.scheduling import PLACING
 from k8slab.errors import UnknownName
 
 __all__ = ["FRAMES", "Column", "check_frame", "describe", "percent_column", "resource_column", "stem_of", "texts"]

@@ -16,7 +16,7 @@ _FAILED_SHAPES: Final = (
 _REPRODUCED: Final = (Column("trace", "string", "", "the pod list's name"), POLICY, SEED)
 
 REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
-    # k8slab.analysis.gpu.gpu_curves: one row a pod, in order of arrival.
+    # k8slab.analysis.fgd.gpu.gpu_curves: one row a pod, in order of arrival.
     "gpu.curves": (
         Column("pod", "string", "", "the pod that has just arrived"),
         Column("arrived_percent", "float64", "percent", "asked so far, of the cluster's GPUs"),
@@ -25,14 +25,14 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
                "GPUs"),
         Column("fragmented_of_idle_percent", "float64", "percent", "the same, of the idle GPUs"),
     ),
-    # k8slab.analysis.gpu.gpu_classes: one row a class.
+    # k8slab.analysis.fgd.gpu.gpu_classes: one row a class.
     "gpu.classes": (
         Column("class", "string", "", "what keeps a typical pod from idle GPUs"),
         Column("meaning", "string", "", "the same in words"),
         Column("gpus", "float64", "GPUs", "idle GPUs, averaged over the typical pods"),
         Column("of_idle_percent", "float64", "percent", "the same, of the idle GPUs"),
     ),
-    # k8slab.analysis.gpu.gpu_failures: one row a shape of pods that found no node, most pods first.
+    # k8slab.analysis.fgd.gpu.gpu_failures: one row a shape of pods that found no node, most pods first.
     "gpu.failures": _FAILED_SHAPES,
     # Reproduction.results: one row a run, with the columns of the published by_seed.csv.
     "reproduction.results": (

@@ -12,7 +12,7 @@ from k8slab.units import counted, format_duration
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-    from k8slab.experiments.backtest import Backtest
+    from k8slab.experiments.node_autoscaling.backtest import Backtest
 
 
 def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:
@@ -20,7 +20,7 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
 
     x, y : metrics of the backtest, less being better. UnknownName for one that it hasn't.
     """
-    from k8slab.experiments.backtest import METRICS
+    from k8slab.experiments.node_autoscaling.backtest import METRICS
 
     none_beats = result.pareto(x, y)
     ax = style.new_axes(ax, 7.6, 4.6)

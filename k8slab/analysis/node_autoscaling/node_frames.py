@@ -13,8 +13,8 @@ from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 
 if TYPE_CHECKING:
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 BINS: Final = 336
 _HOUR_NS: Final = 3600 * SECOND_NS

@@ -10,11 +10,11 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.run_plots import note_of, time_of
+from k8slab.analysis.runtime.run_plots import note_of, time_of
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.run import Run
 
 # So many groups have a colour of their own in a picture.
 _APART: Final = 7

@@ -17,7 +17,7 @@ from k8slab.errors import InputError
 from k8slab.files.output import write_text
 
 if TYPE_CHECKING:
-    from k8slab.simulation.raft_run import LabRun
+    from k8slab.simulation.raft.run import LabRun
 
 Place = tuple[float, float]
 _MS: Final = 1e6

@@ -18,14 +18,14 @@ from matplotlib.patches import Patch, Rectangle
 from matplotlib.ticker import LogLocator, NullLocator
 
 from k8slab.analysis import style
-from k8slab.analysis.raft_animation import Animation, animate
+from k8slab.analysis.raft.animation import Animation, animate
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
-    from k8slab.experiments.raft_ablation import Ablation
-    from k8slab.simulation.elections import Elections
-    from k8slab.simulation.raft_run import LabRun
-    from k8slab.simulation.replication import Replication
+    from k8slab.experiments.raft.ablation import Ablation
+    from k8slab.simulation.raft.elections import Elections
+    from k8slab.simulation.raft.replication import Replication
+    from k8slab.simulation.raft.run import LabRun
 
 __all__ = ["ROLE_COLORS", "LabPlots", "ablation_plot", "animate", "distribution_plot", "log_picture", "timeline"]
 
@@ -55,11 +55,11 @@ class LabPlots:
         self, from_ms: float = 0.0, until_ms: float | None = None, *, messages: bool | None = None,
         ax: Axes | None = None,
     ) -> Axes:  # fmt: skip
-        """Roles and terms of every member over time, with messages. See k8slab.analysis.raft_plots.timeline."""
+        """Roles and terms of every member over time, with messages. See k8slab.analysis.raft.plots.timeline."""
         return timeline(self._run, from_ms, until_ms, messages=messages, ax=ax)
 
     def log(self, ax: Axes | None = None) -> Axes:
-        """Every member's log at the end, a cell an entry. See k8slab.analysis.raft_plots.log_picture."""
+        """Every member's log at the end, a cell an entry. See k8slab.analysis.raft.plots.log_picture."""
         return log_picture(self._run, ax=ax)
 
     def latency(self, ax: Axes | None = None) -> Axes:

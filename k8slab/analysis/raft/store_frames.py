@@ -10,9 +10,9 @@ import pandas as pd
 from k8slab.domain.instants import SECOND_NS
 
 if TYPE_CHECKING:
-    from k8slab.experiments.simulation_run import Metrics, Run
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.experiments.runtime.run import Metrics, Run
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 _MS: Final = 1_000_000
 

@@ -11,11 +11,11 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.run_plots import note_of, time_of
+from k8slab.analysis.runtime.run_plots import note_of, time_of
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.run import Run
 
 # More points than that are drawn faint, lest they hide one another.
 _FEW: Final = 1_500

@@ -12,8 +12,8 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.state import VERBS
 
 if TYPE_CHECKING:
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 
 def moves_frame(world: World, history: History | None = None) -> pd.DataFrame:

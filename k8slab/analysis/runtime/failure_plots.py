@@ -9,14 +9,14 @@ import numpy.typing as npt
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.run_plots import note_of, time_of
+from k8slab.analysis.runtime.run_plots import note_of, time_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.run import Run
 
 
 def failures(run: Run, ax: Axes | None = None) -> Axes:

@@ -10,13 +10,13 @@ import pandas as pd
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.simulation.availability import Steps, ready_spells, serving_spells, workload_steps
-from k8slab.simulation.detection import Detection, all_detectors, detect, repairs
-from k8slab.simulation.workloads import Deployment, Part, StatefulSet
+from k8slab.simulation.health.detection import Detection, all_detectors, detect, repairs
+from k8slab.simulation.workloads.availability import Steps, ready_spells, serving_spells, workload_steps
+from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 if TYPE_CHECKING:
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 _COUNTS: Final = ("outages", "found", "suspicions", "right", "wrong")
 _SCORES: Final = (

@@ -7,14 +7,16 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis import run_autoscaling, run_failures, run_node_plots, run_plots, run_store_plots
+from k8slab.analysis.node_autoscaling import node_plots
 from k8slab.analysis.page import picture, template, whole_picture
+from k8slab.analysis.raft import store_plots
+from k8slab.analysis.runtime import autoscaling_plots, failure_plots, run_plots
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
-    from k8slab.experiments.counterfactual import Counterfactual
-    from k8slab.experiments.simulation import Simulation
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.counterfactual import Counterfactual
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.experiments.runtime.simulation import Simulation
 
 _WORST: Final = 10
 _AUTOSCALERS: Final = 3
@@ -91,15 +93,15 @@ def _of_autoscalers(run: Run) -> list[dict[str, Any]]:
         left = len(names) - _AUTOSCALERS
         few = f" Of {len(names)} autoscalers, those that took most steps." if left > 0 else ""
         figures = [
-            whole_picture(partial(run_autoscaling.autoscaling, run, name), f"autoscaler {name} over time")
+            whole_picture(partial(autoscaling_plots.autoscaling, run, name), f"autoscaler {name} over time")
             for name in names[:_AUTOSCALERS]
         ]
         text = f"What each wanted and what was ready, and below it the metric that it looks at.{few}"
         sections.append({"title": "Autoscalers", "text": text, "figures": figures})
     if len(run.frames.node_groups):
         figures = [
-            picture(lambda ax: run_node_plots.node_groups(run, ax), 3.8, "nodes of each group over time"),
-            picture(lambda ax: run_node_plots.cost(run, ax), 3.4, "what the nodes cost over time"),
+            picture(lambda ax: node_plots.node_groups(run, ax), 3.8, "nodes of each group over time"),
+            picture(lambda ax: node_plots.cost(run, ax), 3.4, "what the nodes cost over time"),
         ]
         text = "How many nodes each group had, and what they cost."
         sections.append({"title": "Nodes that come and go", "text": text, "figures": figures})
@@ -110,10 +112,10 @@ def _of_failures(run: Run) -> list[dict[str, Any]]:
     """What broke, where something did; how well it was found, where a node was down."""
     if not len(run.frames.detections) and not run.frames.health["pod"].isna().any():
         return []
-    figures = [picture(lambda ax: run_failures.failures(run, ax), 3.6, "nodes down and held lost over time")]
+    figures = [picture(lambda ax: failure_plots.failures(run, ax), 3.6, "nodes down and held lost over time")]
     scores = run.frames.detectors
     if len(scores) and scores["outages"].iloc[0]:
-        figures.append(picture(lambda ax: run_failures.detectors(run, ax), 3.6, "outages found, by delay"))
+        figures.append(picture(lambda ax: failure_plots.detectors(run, ax), 3.6, "outages found, by delay"))
     text = "Nodes that were down, and those that the cluster held to be; how long it took until it knew."
     return [{"title": "Failures", "text": text, "figures": figures}]
 
@@ -122,13 +124,13 @@ def _of_the_store(run: Run) -> list[dict[str, Any]]:
     sections = []
     if run.simulation.store is not None:
         text = "How long loops waited until the store had committed their turn, and when nobody led it."
-        figure = picture(lambda ax: run_store_plots.store(run, ax), 3.8, text)
+        figure = picture(lambda ax: store_plots.store(run, ax), 3.8, text)
         sections.append({"title": "The store", "text": text, "figures": [figure]})
     return sections
 
 
 def _rows(run: Run, against: Counterfactual | None) -> list[dict[str, Any]]:
-    from k8slab.experiments.simulation_run import named, shown
+    from k8slab.experiments.runtime.run import named, shown
 
     beside = {} if against is None else {row.metric: row for row in against.frame.itertuples()}
     rows = []
@@ -156,7 +158,7 @@ def _note(run: Run, against: Counterfactual | None) -> str:
 
 
 def _differs(row: Any, unit: str) -> str:
-    from k8slab.experiments.simulation_run import shown
+    from k8slab.experiments.runtime.run import shown
 
     if not row.low < row.high:
         return shown(row.difference, unit)

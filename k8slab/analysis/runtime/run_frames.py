@@ -15,11 +15,11 @@ from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, PODS
 from k8slab.domain.run_tables import TABLES
-from k8slab.simulation.node_lives import removed_ns
+from k8slab.simulation.health.node_timelines import removed_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 BINS: Final = 336  # half an hour each, in a week
 _AUTOSCALING: Final = {

@@ -15,7 +15,7 @@ from k8slab.errors import InputError
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
-    from k8slab.experiments.simulation_run import Run
+    from k8slab.experiments.runtime.run import Run
 
 _DAY_S = 86_400
 
@@ -83,52 +83,52 @@ class RunPlots:
         self._run = run
 
     def timeline(self, ax: Axes | None = None) -> Axes:
-        """Pods that run and wait over time. See k8slab.analysis.run_plots.timeline."""
+        """Pods that run and wait over time. See k8slab.analysis.runtime.run_plots.timeline."""
         return timeline(self._run, ax=ax)
 
     def utilization(self, ax: Axes | None = None) -> Axes:
-        """What is requested and used over time. See k8slab.analysis.run_plots.utilization."""
+        """What is requested and used over time. See k8slab.analysis.runtime.run_plots.utilization."""
         return utilization(self._run, ax=ax)
 
     def pending(self, ax: Axes | None = None) -> Axes:
-        """How long pods waited. See k8slab.analysis.run_plots.pending."""
+        """How long pods waited. See k8slab.analysis.runtime.run_plots.pending."""
         return pending(self._run, ax=ax)
 
     def failures(self, ax: Axes | None = None) -> Axes:
-        """What broke, and what was seen of it. See k8slab.analysis.run_failures.failures."""
-        from k8slab.analysis import run_failures
+        """What broke, and what was seen of it. See k8slab.analysis.runtime.failure_plots.failures."""
+        from k8slab.analysis.runtime import failure_plots
 
-        return run_failures.failures(self._run, ax=ax)
+        return failure_plots.failures(self._run, ax=ax)
 
     def detectors(self, ax: Axes | None = None) -> Axes:
-        """How soon outages were found. See k8slab.analysis.run_failures.detectors."""
-        from k8slab.analysis import run_failures
+        """How soon outages were found. See k8slab.analysis.runtime.failure_plots.detectors."""
+        from k8slab.analysis.runtime import failure_plots
 
-        return run_failures.detectors(self._run, ax=ax)
+        return failure_plots.detectors(self._run, ax=ax)
 
     def store(self, ax: Axes | None = None) -> Axes:
-        """Commit latency, and when nobody led the store. See k8slab.analysis.run_store_plots.store."""
-        from k8slab.analysis import run_store_plots
+        """Commit latency, and when nobody led the store. See k8slab.analysis.raft.store_plots.store."""
+        from k8slab.analysis.raft import store_plots
 
-        return run_store_plots.store(self._run, ax=ax)
+        return store_plots.store(self._run, ax=ax)
 
     def autoscaling(self, autoscaler: str | None = None) -> Figure:
-        """Replicas, and the metrics against their targets. See k8slab.analysis.run_autoscaling.autoscaling."""
-        from k8slab.analysis.run_autoscaling import autoscaling
+        """Replicas, and the metrics against their targets. See k8slab.analysis.runtime.autoscaling_plots.autoscaling."""
+        from k8slab.analysis.runtime.autoscaling_plots import autoscaling
 
         return autoscaling(self._run, autoscaler)
 
     def node_groups(self, ax: Axes | None = None) -> Axes:
-        """Nodes of each group over time. See k8slab.analysis.run_node_plots.node_groups."""
-        from k8slab.analysis import run_node_plots
+        """Nodes of each group over time. See k8slab.analysis.node_autoscaling.node_plots.node_groups."""
+        from k8slab.analysis.node_autoscaling import node_plots
 
-        return run_node_plots.node_groups(self._run, ax=ax)
+        return node_plots.node_groups(self._run, ax=ax)
 
     def cost(self, ax: Axes | None = None) -> Axes:
-        """What the nodes cost over time. See k8slab.analysis.run_node_plots.cost."""
-        from k8slab.analysis import run_node_plots
+        """What the nodes cost over time. See k8slab.analysis.node_autoscaling.node_plots.cost."""
+        from k8slab.analysis.node_autoscaling import node_plots
 
-        return run_node_plots.cost(self._run, ax=ax)
+        return node_plots.cost(self._run, ax=ax)
 
     def __repr__(self) -> str:
         names = (

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from k8slab.analysis.metric_text import label_of, number
+from k8slab.analysis.scheduling.metric_text import label_of, number
 from k8slab.policies.feasibility import gpu_model_matters
 from k8slab.policies.plugins import GpuDevices
 from k8slab.units import joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def gpu_model_note(comparison: Comparison) -> str:

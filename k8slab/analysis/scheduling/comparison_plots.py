@@ -10,11 +10,11 @@ from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
-from k8slab.analysis.metric_text import number
+from k8slab.analysis.scheduling.metric_text import number
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 _LOWER_IS_BETTER: Final = ("nodes_used", "workload_nodes", "imbalance_percent", "stranded_")
 _ALLOCATED: Final = "_allocated_percent"

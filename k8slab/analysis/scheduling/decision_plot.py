@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from k8slab.analysis import style
 
 if TYPE_CHECKING:
-    from k8slab.experiments.explanation import Explanation
+    from k8slab.experiments.scheduling.explanation import Explanation
 
 Floats = npt.NDArray[np.float64]
 _SUFFIX: Final = ":weighted"

@@ -17,7 +17,7 @@ from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
 
 Placements = Union["Placement", Mapping[str, "Placement"], Iterable["Placement"]]
 Floats = npt.NDArray[np.float64]

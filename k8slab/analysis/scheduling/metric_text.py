@@ -9,7 +9,7 @@ from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.style import resource_name
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 _LABELS: Final = {
     "placed": "pods placed",

@@ -20,7 +20,7 @@ from k8slab.domain.resources import CPU, PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
 
 Floats = npt.NDArray[np.float64]
 # One hue from light to dark: size is an order, and lightness shows it to everyone.

@@ -8,16 +8,16 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis import style
-from k8slab.analysis.comparison_notes import gpu_model_note, node_count_note, node_order_note
 from k8slab.analysis.frames import FRAMES
-from k8slab.analysis.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.page import template
-from k8slab.analysis.report_code import example_code
-from k8slab.analysis.report_figures import figure_sections
+from k8slab.analysis.scheduling.comparison_notes import gpu_model_note, node_count_note, node_order_note
+from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
+from k8slab.analysis.scheduling.report_code import example_code
+from k8slab.analysis.scheduling.report_figures import figure_sections
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 _UNSCHEDULABLE_GROUPS: Final = 5
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from k8slab.policies import gpu_policy_names, policy_names
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def example_code(comparison: Comparison, recipe: str | None) -> str:

@@ -7,14 +7,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis import plots, style
-from k8slab.analysis.comparisons import allocation_panels, unscheduled_demand
-from k8slab.analysis.metric_text import label_of
 from k8slab.analysis.page import Draw, picture
+from k8slab.analysis.scheduling.comparison_plots import allocation_panels, unscheduled_demand
+from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.units import joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.comparison import Comparison
+    from k8slab.experiments.scheduling.placement import Placement
 
 
 def figure_sections(comparison: Comparison, examples: Mapping[str, Placement]) -> list[dict[str, Any]]:

@@ -10,8 +10,8 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank
-from k8slab.application.evictor import GRACE_NS
+from k8slab.application.disruption.evictor import GRACE_NS
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.admission.limit_range import LimitRangeItem, admit_pod, request_bounds
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_requests
 from k8slab.domain.admission.quota import AdmissionRequest, ResourceQuota, admit

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from k8slab.application.admission import NamespaceRules
+from k8slab.application.admission.controller import NamespaceRules
 from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem
 from k8slab.domain.admission.quota import ResourceQuota
 from k8slab.domain.admission.resource_lists import Amount, written

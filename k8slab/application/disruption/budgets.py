@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER, Ints, with_room
-from k8slab.domain.disruption import (
+from k8slab.domain.disruption.budgets import (
     BudgetPod,
     BudgetSpec,
     BudgetStatus,

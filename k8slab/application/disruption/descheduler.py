@@ -10,12 +10,12 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.calendar import Rank, Ticks
-from k8slab.application.evictor import CORDONED, READY, Evictor
-from k8slab.application.fits import Fits
-from k8slab.application.running_pods import MOVES, RunningPods
+from k8slab.application.disruption.evictor import CORDONED, READY, Evictor
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.running_pods import MOVES, RunningPods
+from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.columns import Ints, PodColumns, Tolerations
-from k8slab.domain.descheduling import (
+from k8slab.domain.disruption.descheduling import (
     Evict,
     Movable,
     NodeUse,
@@ -26,7 +26,7 @@ from k8slab.domain.descheduling import (
     spread_evictions,
 )
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.moving import GUARANTEED, QOS
+from k8slab.domain.node_autoscaling.disruption_labels import GUARANTEED, QOS
 from k8slab.domain.pod_spec import PLAIN, PodSpec, SpreadConstraint
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.resources import CPU, MEMORY, PODS
@@ -34,7 +34,7 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.policies.plugins.node_affinity import wanted_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import filters_only
+from k8slab.policies.trial_placement import filters_only
 
 STRATEGIES: Final = (
     "LowNodeUtilization", "HighNodeUtilization", "RemoveDuplicates", "RemovePodsViolatingTopologySpreadConstraint",

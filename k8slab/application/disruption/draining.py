@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from k8slab.application.controller_rows import ControllerRows
-from k8slab.application.disruption_budgets import Budget, DisruptionBudgets
-from k8slab.application.evictor import GRACE_NS, Evictor
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
+from k8slab.application.disruption.evictor import GRACE_NS, Evictor
+from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import ClusterStatePort, IntentPort
 from k8slab.domain.replicas import replicate

@@ -10,13 +10,13 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank
-from k8slab.application.disruption_budgets import DisruptionBudgets
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import LEAVING, Ints
-from k8slab.domain.disruption import Eviction
+from k8slab.domain.disruption.budgets import Eviction
+from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError

@@ -6,17 +6,18 @@ from collections.abc import Callable, Mapping
 
 import numpy as np
 
-from k8slab.application.calendar import Rank, Ticks
-from k8slab.application.evictor import Evictor
-from k8slab.application.lazy_pods import LazyPods
-from k8slab.application.node_health import NodeHealthMonitor
-from k8slab.application.node_lifecycle import NodeLifecycleController
-from k8slab.application.pod_prober import PodProber, ready_after
-from k8slab.application.pod_restarts import PodRestarts
-from k8slab.application.workload_controller import WorkloadController
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.lazy_pods import LazyPods
+from k8slab.application.health.node_health import NodeHealthMonitor
+from k8slab.application.health.node_lifecycle import NodeLifecycleController
+from k8slab.application.health.pod_prober import PodProber, ready_after
+from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.application.runtime.calendar import Rank, Ticks
+from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.columns import Ints
+from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import Pod
-from k8slab.domain.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.ports import (
     ClusterStatePort,
     ControllerPort,
@@ -26,7 +27,6 @@ from k8slab.domain.ports import (
     IntentPort,
     PodRepositoryPort,
 )
-from k8slab.domain.probe_times import Probes
 from k8slab.domain.replicas import replicate
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName

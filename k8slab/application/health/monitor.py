@@ -7,10 +7,10 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.background import BackgroundLoop
-from k8slab.application.lazy_pods import LazyPods
-from k8slab.application.ledger import lock_of, state_of
-from k8slab.domain.detectors import FailureDetector, FixedTimeout
+from k8slab.application.health.lazy_pods import LazyPods
+from k8slab.application.runtime.background import BackgroundLoop
+from k8slab.application.runtime.ledger import lock_of, state_of
+from k8slab.domain.health.detectors import FailureDetector, FixedTimeout
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns, to_ns
 from k8slab.domain.models import POD_PHASES, Node, NodeState, Pod, PodPhase
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, PodRepositoryPort, TimePort

@@ -8,20 +8,18 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.calendar import Rank
-from k8slab.application.evictor import Evictor
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import Ints, Taints
-from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_lifecycle.eviction_queue import EvictionQueue
-from k8slab.domain.node_lifecycle.node_taints import (
+from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
+from k8slab.domain.health.node_lifecycle.node_taints import (
     UNSCHEDULABLE,
     excluded_from_disruption,
     no_execute_taints,
     no_schedule_taints,
 )
-from k8slab.domain.node_lifecycle.taint_eviction import EvictionTimer, admitted_tolerations, eviction_timer
-from k8slab.domain.node_lifecycle.zones import (
+from k8slab.domain.health.node_lifecycle.taint_eviction import EvictionTimer, admitted_tolerations, eviction_timer
+from k8slab.domain.health.node_lifecycle.zones import (
     UNHEALTHY_ZONE_THRESHOLD,
     DisruptionStep,
     EvictionRates,
@@ -30,6 +28,8 @@ from k8slab.domain.node_lifecycle.zones import (
     disrupt,
     zone_key,
 )
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import VERBS, ClusterStatePort, EventSinkPort, Record
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError

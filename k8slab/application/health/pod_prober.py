@@ -9,11 +9,11 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank
-from k8slab.application.pod_restarts import PodRestarts
+from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER, Codes32, Ints
+from k8slab.domain.health.probe_times import Life, Probes, verdicts
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.probe_times import Life, Probes, verdicts
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 

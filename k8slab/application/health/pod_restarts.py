@@ -8,10 +8,10 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, moves_on, restart_after_exit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.restart_backoff import Backoff, BackoffEntry, moves_on, restart_after_exit
 from k8slab.domain.row_map import RowMap
 
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
@@ -19,7 +19,7 @@ _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 
 
 class PodRestarts:
-    """The kubelets' way with containers that exit, by domain.restart_backoff.
+    """The kubelets' way with containers that exit, by domain.health.restart_backoff.
 
     policy_of  : int64[n] pod rows -> the restart policy of each; without it all are restarted Always
     move_after : so many restarts on one node, and the pod is given to `move` to be placed anew;

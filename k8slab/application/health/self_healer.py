@@ -7,15 +7,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from k8slab.application.disruption_budgets import Budget
-from k8slab.application.draining import Draining
-from k8slab.application.evictor import GRACE_NS
-from k8slab.application.ledger import Ledger, state_of, update
+from k8slab.application.disruption.budgets import Budget
+from k8slab.application.disruption.draining import Draining
+from k8slab.application.disruption.evictor import GRACE_NS
+from k8slab.application.runtime.ledger import Ledger, state_of, update
+from k8slab.domain.health.restart_backoff import moves_on
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase, SelfHealingEvent
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.replicas import replicate
-from k8slab.domain.restart_backoff import moves_on
 from k8slab.errors import InputError
 
 MAX_RESTARTS: Final = 3

@@ -8,25 +8,25 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.calendar import Rank, Ticks
-from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
-from k8slab.application.disruption_budgets import DisruptionBudgets
-from k8slab.application.evictor import Evictor
-from k8slab.application.fits import Fits
-from k8slab.application.node_deletion import DeletionTimes, NodeDeletion
-from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.running_pods import PodKinds
-from k8slab.application.scale_down import ScaleDown, ScaleDownRules
-from k8slab.application.scale_up import ScaleUp, ScaleUpLimits, ScaleUpPlan
-from k8slab.application.young_pods import YoungPods
-from k8slab.domain.cluster_autoscaler.backoff import GroupBackoff
-from k8slab.domain.cluster_autoscaler.expanders import ExpansionOption
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.node_autoscaling.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.new_pod_delay import YoungPods
+from k8slab.application.node_autoscaling.node_deletion import DeletionTimes, NodeDeletion
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.running_pods import PodKinds
+from k8slab.application.node_autoscaling.scale_down import ScaleDown, ScaleDownRules
+from k8slab.application.node_autoscaling.scale_up import ScaleUp, ScaleUpLimits, ScaleUpPlan
+from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
+from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.kernels.course_columns import NO_ARREARS, NO_ROUNDS, Arrears, Rounds
+from k8slab.kernels.runtime.fast_forward_columns import NO_ARREARS, NO_ROUNDS, Arrears, Rounds
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import filters_only
+from k8slab.policies.trial_placement import filters_only
 from k8slab.units import counted
 
 # Pods' ends are foreseen for so many scans: more would be put back if the first of them isn't for nothing.

@@ -11,18 +11,18 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.fits import Fits
-from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.pods_by_node import PodsByNode
-from k8slab.application.running_pods import Kinds, PodKinds
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
+from k8slab.application.node_autoscaling.running_pods import Kinds, PodKinds
 from k8slab.domain.columns import Codes32, Ints, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import OF_CONTAINERS, VERBS, ClusterStatePort, Record
-from k8slab.policies.trying import without_pods
+from k8slab.policies.trial_placement import without_pods
 
 if TYPE_CHECKING:
-    from k8slab.kernels.cluster_snapshot import Snapshot
-    from k8slab.kernels.scale_down import Nodes
+    from k8slab.kernels.node_autoscaling.cluster_snapshot import Snapshot
+    from k8slab.kernels.node_autoscaling.scale_down import Nodes
 
 Mask = npt.NDArray[np.bool_]
 _NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))

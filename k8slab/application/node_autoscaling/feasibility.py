@@ -11,15 +11,15 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import Codes32, Ints, NodeColumns, PodColumns, with_room
 from k8slab.domain.devices import asked_units
-from k8slab.domain.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_template import NodeTemplate, columns_of
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 from k8slab.domain.taints import avoided, disliked, unwelcome
-from k8slab.policies.compiled import allowed_nodes, grouped, is_static
-from k8slab.policies.descriptions import description, is_blind
+from k8slab.policies.engine.compiled import allowed_nodes, grouped, is_static
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
+from k8slab.policies.incremental.node_classes import description, is_blind
 from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy

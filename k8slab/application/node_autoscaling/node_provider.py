@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from k8slab.domain.columns import Codes32, Ints
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 
 
 @dataclass(frozen=True, eq=False)

@@ -12,7 +12,7 @@ from k8slab.domain.columns import Ints, with_room
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
 if TYPE_CHECKING:
-    from k8slab.kernels.cluster_snapshot import Holders
+    from k8slab.kernels.node_autoscaling.cluster_snapshot import Holders
 
 _BOUND: Final = VERBS.index("BOUND")
 _FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))

@@ -11,35 +11,35 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.cluster_snapshot import ClusterSnapshot, Kept
-from k8slab.application.disruption_budgets import DisruptionBudgets
-from k8slab.application.fits import Fits
-from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.application.running_pods import MOVES, STAYS, Kinds, PodKinds
-from k8slab.domain.cluster_autoscaler.deletion_budget import (
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, Kept
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
+from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, Kinds, PodKinds
+from k8slab.domain.columns import NEVER, Ints, with_room
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
     DeletionBudget,
     Deletions,
     GroupNodes,
     crop_to_budget,
 )
-from k8slab.domain.cluster_autoscaler.scale_down import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
     UNNEEDED_NS,
     UNREADY_NS,
     UTILIZATION_THRESHOLD,
 )
-from k8slab.domain.cluster_autoscaler.utilization import Skipped
-from k8slab.domain.columns import NEVER, Ints, with_room
-from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.moving import SCALE_DOWN_DISABLED
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
+from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import without_node
+from k8slab.policies.trial_placement import without_node
 
 if TYPE_CHECKING:
-    from k8slab.kernels.scale_down import Eligibility
+    from k8slab.kernels.node_autoscaling.scale_down import Eligibility
 
 Mask = npt.NDArray[np.bool_]
 _IS_READY: Final = np.array([state not in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])

@@ -10,22 +10,22 @@ from typing import Final
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
-from k8slab.application.fits import Fits
-from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.application.young_pods import YoungPods
-from k8slab.domain.cluster_autoscaler.backoff import GroupBackoff
-from k8slab.domain.cluster_autoscaler.estimator import decreasing_order
-from k8slab.domain.cluster_autoscaler.expanders import ExpansionOption
-from k8slab.domain.cluster_autoscaler.limiter import cluster_capacity_limit, min_limit
-from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
+from k8slab.application.node_autoscaling.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.new_pod_delay import YoungPods
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.domain.columns import Codes32, Ints
 from k8slab.domain.devices import counts_devices
+from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
+from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order
+from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import cluster_capacity_limit, min_limit
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.kernels.course_columns import NONE_UPCOMING, Upcoming
+from k8slab.kernels.runtime.fast_forward_columns import NONE_UPCOMING, Upcoming
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import fill_by_policy, pack_by_policy
+from k8slab.policies.trial_placement import fill_by_policy, pack_by_policy
 
 _UNREADY: Final = "not ready for scale-up"
 _BACKOFF: Final = "in backoff after failed scale-up"
@@ -233,7 +233,7 @@ class ScaleUp:
         fits = self._fits
         placed = np.zeros(len(kinds), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
-        used = kernels.refit.pack_new(
+        used = kernels.repacking.pack_new(
             kinds, np.array(counts, dtype=np.int64), fits.request, np.ascontiguousarray(fits.on_template[:, number]),
             self._rooms[number], min(most, sum(counts) + len(counts)), placed, taken,
         )  # fmt: skip

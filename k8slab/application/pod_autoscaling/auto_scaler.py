@@ -1,4 +1,4 @@
-"""The threshold autoscaler of the orchestration API. A baseline, and no HPA: see domain/scaling.py."""
+"""The threshold autoscaler of the orchestration API. A baseline, and no HPA: see domain/pod_autoscaling/threshold.py."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import count
 
-from k8slab.application.ledger import Ledger
+from k8slab.application.runtime.ledger import Ledger
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
+from k8slab.domain.pod_autoscaling.threshold import next_to_leave, replicas_of, threshold_direction
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.replicas import replicate
-from k8slab.domain.scaling import next_to_leave, replicas_of, threshold_direction
 from k8slab.errors import AdmissionRefused, InputError
 
 

@@ -13,7 +13,10 @@ from typing import Any, Final, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.autoscaling.horizontal import (
+from k8slab.domain.columns import NEVER, Codes32
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_autoscaling.horizontal.recommendations import Recommendation
+from k8slab.domain.pod_autoscaling.horizontal.reconcile import (
     HpaDecision,
     HpaMemory,
     Reading,
@@ -22,8 +25,7 @@ from k8slab.domain.autoscaling.horizontal import (
     settle,
     tolerance_of,
 )
-from k8slab.domain.autoscaling.recommendations import Recommendation
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     HorizontalPodAutoscaler,
     HpaConfig,
     MetricSample,
@@ -33,9 +35,7 @@ from k8slab.domain.autoscaling.values import (
     ScaledPod,
     ScalingRules,
 )
-from k8slab.domain.columns import NEVER, Codes32
-from k8slab.domain.instants import SECOND_NS
-from k8slab.kernels.horizontal_columns import (
+from k8slab.kernels.pod_autoscaling.horizontal_columns import (
     ABLE,
     ACTIVE,
     AVERAGE,
@@ -181,10 +181,10 @@ def new_counts(autoscalers: int, metrics: int) -> Counts:
 
 
 class ArrayRules:
-    """All autoscalers in one compiled pass: kernels.horizontal. `period_ns` bounds what is remembered."""
+    """All autoscalers in one compiled pass: kernels.pod_autoscaling.horizontal. `period_ns` bounds what is remembered."""
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], rules: Rules, period_ns: int) -> None:
-        from k8slab.kernels.horizontal import sync, sync_sampled
+        from k8slab.kernels.pod_autoscaling.horizontal import sync, sync_sampled
 
         count = len(hpas)
         passes = int(rules.window_ns.max(initial=0)) // period_ns + 3
@@ -243,7 +243,7 @@ class ArrayRules:
 
 
 class ScalarRules:
-    """One autoscaler after another by domain.autoscaling.horizontal, which the pass is held against."""
+    """One autoscaler after another by domain.pod_autoscaling.horizontal.reconcile, which the pass is held against."""
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig) -> None:
         self._hpas = hpas

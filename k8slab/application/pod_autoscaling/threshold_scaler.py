@@ -1,4 +1,4 @@
-"""The threshold rule over columns: domain.scaling for any number of workloads. A baseline, and no HPA."""
+"""The threshold rule over columns: domain.pod_autoscaling.threshold for any number of workloads. A baseline, and no HPA."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank, Ticks
-from k8slab.domain.autoscaling.values import MetricUnavailable
+from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, AutoScalingConfig, PodPhase, ScalingDirection
+from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
+from k8slab.domain.pod_autoscaling.threshold import threshold_step
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.scaling import threshold_step
 
 PERIOD_NS: Final = 15 * SECOND_NS
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
@@ -38,7 +38,7 @@ class ThresholdScaler:
 
     configs : each one's deployment_name is a workload of `scale`; its last_scale_time isn't touched
 
-    The rule is domain.scaling's, that the AutoScaler of the orchestration API has on requests and limits.
+    The rule is domain.pod_autoscaling.threshold's, that the AutoScaler of the orchestration API has on requests and limits.
     """
 
     rank: int = Rank.AUTOSCALING

@@ -9,11 +9,11 @@ from typing import Final, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.admission import Admission
-from k8slab.application.calendar import Rank, Ticks
-from k8slab.application.evictor import Evictor
-from k8slab.application.vertical_recommender import Mask, Recommendations, VerticalRecommender
-from k8slab.application.workload_controller import WorkloadSpec
+from k8slab.application.admission.controller import Admission
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.pod_autoscaling.vertical_recommender import Mask, Recommendations, VerticalRecommender
+from k8slab.application.runtime.calendar import Rank, Ticks
+from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, UsagePort
@@ -32,7 +32,7 @@ TOLERANCE: Final = 0.5
 
 
 class SizedWorkloads(Protocol):
-    """Workloads whose pods' requests can be changed: k8slab.application.workload_controller."""
+    """Workloads whose pods' requests can be changed: k8slab.application.workloads.controller."""
 
     gate: Admission | None
 

@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.vertical.estimates import (
+from k8slab.domain.pod_autoscaling.vertical.estimates import (
     CONFIDENCE_INTERVAL_NS,
     LOWER,
     MAX_AMOUNT,
@@ -22,7 +22,7 @@ from k8slab.domain.vertical.estimates import (
     TARGET,
     UPPER,
 )
-from k8slab.domain.vertical.histogram import CPU_CORES, HALF_LIFE_NS, MEMORY_BYTES, ExponentialBuckets
+from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, HALF_LIFE_NS, MEMORY_BYTES, ExponentialBuckets
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -36,7 +36,7 @@ _SHARES: Final = np.array([TARGET, LOWER, UPPER])
 
 @dataclass(frozen=True, eq=False)
 class Recommendations:
-    """int64[W] each; see domain.vertical.estimates.Recommendation. Workloads of one container."""
+    """int64[W] each; see domain.pod_autoscaling.vertical.estimates.Recommendation. Workloads of one container."""
 
     target_cpu_milli: Ints
     lower_cpu_milli: Ints
@@ -63,7 +63,7 @@ class _Histograms:
         self._reference_ns = np.full(workloads, NEVER)
 
     def add(self, workload: Ints, value: Floats, weight: Floats, at_ns: Ints) -> None:
-        from k8slab.kernels.vertical import add_samples
+        from k8slab.kernels.pod_autoscaling.vertical import add_samples
 
         buckets = self._buckets
         add_samples(
@@ -73,7 +73,7 @@ class _Histograms:
 
     def percentiles(self) -> Floats:
         """float64[W, 3]"""
-        from k8slab.kernels.vertical import percentiles
+        from k8slab.kernels.pod_autoscaling.vertical import percentiles
 
         buckets, out = self._buckets, np.empty((len(self._total), len(_SHARES)))
         percentiles(
@@ -127,7 +127,7 @@ class VerticalRecommender:
         return np.asarray(fresh)
 
     def _add_memory(self, pod: Ints, workload: Ints, value: Floats, at_ns: Ints, oom: Mask) -> None:
-        from k8slab.kernels.vertical import memory_peaks
+        from k8slab.kernels.pod_autoscaling.vertical import memory_peaks
 
         # An instant in nanoseconds is exact in float64 up to 104 days; a histogram's weight needs no more.
         out = np.empty((2 * len(pod), 4))

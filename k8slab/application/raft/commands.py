@@ -12,7 +12,7 @@ from k8slab.domain.ports import TimePort
 from k8slab.domain.raft.errors import NotCommitted, NotLeader
 
 if TYPE_CHECKING:
-    from k8slab.application.consensus_manager import ConsensusManager
+    from k8slab.application.raft.consensus_manager import ConsensusManager
 
 # The key that makes an entry of the log an intent.
 INTENT: Final = "intent"

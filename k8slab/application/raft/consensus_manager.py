@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from copy import deepcopy
 from typing import Any, Final, TypeVar
 
-from k8slab.application.background import BackgroundLoop
+from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
 from k8slab.domain.ports import TimePort

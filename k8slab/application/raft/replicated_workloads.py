@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from k8slab.application.workload_controller import WorkloadController, WorkloadSpec
+from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, IntentPort
 from k8slab.domain.replicas import replicate
 

@@ -9,10 +9,10 @@ from itertools import repeat
 from typing import Any, Final, Protocol, runtime_checkable
 
 from k8slab.domain.columns import NEVER
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ClockPort, ControllerPort
 from k8slab.errors import InputError, StateConflict, UnknownName
-from k8slab.kernels.course_columns import Rounds
+from k8slab.kernels.runtime.fast_forward_columns import Rounds
 
 # So often may loops answer one another within one instant; none that settles comes near.
 ROUNDS: Final = 1000

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
-from k8slab.application.calendar import Calendar, Rank, Ticks
-from k8slab.application.consensus_manager import ConsensusManager
-from k8slab.application.pod_scheduler import PodScheduler
+from k8slab.application.raft.consensus_manager import ConsensusManager
+from k8slab.application.runtime.calendar import Calendar, Rank, Ticks
+from k8slab.application.scheduling.pod_scheduler import PodScheduler
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import AutoScalerPort, ClockPort, ControllerPort, HealthMonitorPort

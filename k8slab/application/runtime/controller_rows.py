@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.healing_events import healing_event
+from k8slab.application.health.healing_events import healing_event
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import ClusterStatePort, IntentPort
 from k8slab.domain.replicas import replicate

@@ -6,22 +6,23 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
-from k8slab.application.admission import Admission, Limits, NamespaceRules
-from k8slab.application.control_loop import ControlLoop
-from k8slab.application.disruption_budgets import Budget
-from k8slab.application.draining import Draining
-from k8slab.application.horizontal_scaler import HorizontalScaler, ScaledWorkload
-from k8slab.application.live_health import LiveHealth, PodNews
-from k8slab.application.live_preemption import LivePreemption
-from k8slab.application.pod_prober import PodProber
-from k8slab.application.preemptor import WORKLOAD, Preemptor
-from k8slab.application.replicated_workloads import ReplicatedWorkloads
-from k8slab.application.workload_controller import WorkloadController, WorkloadSpec
-from k8slab.domain.autoscaling.horizontal import Condition
-from k8slab.domain.autoscaling.values import HorizontalPodAutoscaler
+from k8slab.application.admission.controller import Admission, Limits, NamespaceRules
+from k8slab.application.disruption.budgets import Budget
+from k8slab.application.disruption.draining import Draining
+from k8slab.application.health.live import LiveHealth, PodNews
+from k8slab.application.health.pod_prober import PodProber
+from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
+from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
+from k8slab.application.runtime.control_loop import ControlLoop
+from k8slab.application.scheduling.live_preemption import LivePreemption
+from k8slab.application.scheduling.preemptor import WORKLOAD, Preemptor
+from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.domain.columns import Ints
 from k8slab.domain.entity_columns import request_of, spec_of, tolerations_of
+from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import Pod
+from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
+from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.ports import (
     ClusterStatePort,
     HealthSourcePort,
@@ -31,7 +32,6 @@ from k8slab.domain.ports import (
     PodRepositoryPort,
     TimePort,
 )
-from k8slab.domain.probe_times import Probes
 from k8slab.domain.replicas import replicate
 from k8slab.domain.resources import PODS
 from k8slab.domain.row_map import RowMap

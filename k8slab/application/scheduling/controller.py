@@ -8,15 +8,15 @@ from typing import Final, Protocol, runtime_checkable
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import Ints
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
-from k8slab.domain.queueing import Backoff
-from k8slab.domain.queueing.backoff import WINDOW_NS
-from k8slab.domain.queueing.queue import LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS
-from k8slab.kernels.course_columns import Rules
+from k8slab.domain.scheduling.queueing import Backoff
+from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS
+from k8slab.domain.scheduling.queueing.queue import LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS
+from k8slab.kernels.runtime.fast_forward_columns import Rules
 
 Mask = npt.NDArray[np.bool_]
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
@@ -32,7 +32,7 @@ _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 class PlacerPort(Protocol):
-    """What decides: k8slab.policies.placer.Placer."""
+    """What decides: k8slab.policies.incremental.placer.Placer."""
 
     def place(self, pod_rows: Ints) -> Ints:
         """int64[.]: a node row for each of these pods, decided one after another; -1 where none fits."""
@@ -101,12 +101,12 @@ class SchedulingController:
     force   : bind what the placer says, though a node would be overfull: for policies that don't check the fit
     by_room : pods without a spec wait for nothing but room, a node's state and others who keep them away to go
 
-    The rules are domain.queueing's for pods that only room or a node's state can keep
+    The rules are domain.scheduling.queueing's for pods that only room or a node's state can keep
     away: higher priority first, then who waits longer; a refused pod waits until a pod
     frees room or a node comes or changes, or five minutes. For pods that want to be near
     others or evenly spread, a binding is such an event as well, be it by this loop. `preempt`, if
     somebody sets it, is called with the pods that found no node, in their order, and the time: see
-    application.preemptor, which also says by `may_ever_help` who may wait without its being asked. Pods behind one
+    application.scheduling.preemptor, which also says by `may_ever_help` who may wait without its being asked. Pods behind one
     that others may have to go for are placed after that, on what it left them.
 
     A pod that waits and is plain can only fit where something changed, so it counts as refused

@@ -11,7 +11,7 @@ import numpy as np
 from k8slab.domain.columns import Codes, Ints, NodeColumns
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort, SchedulingQueuePort
-from k8slab.domain.queueing import (
+from k8slab.domain.scheduling.queueing import (
     Event,
     NodeAdded,
     NodeDeleted,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from k8slab.application.preemptor import Preemptor
+from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.models import Pod
 from k8slab.domain.ports import ClusterStatePort, TimePort

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.application.ledger import Ledger, state_of
+from k8slab.application.runtime.ledger import Ledger, state_of
 from k8slab.domain.entity_columns import node_columns_of, pod_columns_of, request_of
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
@@ -25,7 +25,7 @@ from k8slab.policies.policy import Evaluation
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.application.live_preemption import LivePreemption
+    from k8slab.application.scheduling.live_preemption import LivePreemption
 
 
 @dataclass(frozen=True)

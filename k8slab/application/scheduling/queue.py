@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import TimePort
-from k8slab.domain.queueing import Backoff, Event, Hints, PodInfo, PodQueue, QueuedPodInfo
-from k8slab.domain.queueing.queue import LEFTOVER_AFTER_NS, Place
+from k8slab.domain.scheduling.queueing import Backoff, Event, Hints, PodInfo, PodQueue, QueuedPodInfo
+from k8slab.domain.scheduling.queueing.queue import LEFTOVER_AFTER_NS, Place
 
 if TYPE_CHECKING:
     import pandas as pd

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import numpy as np
 
-from k8slab.application.informer import Informer
-from k8slab.application.preemptor import less_important
+from k8slab.application.scheduling.informer import Informer
+from k8slab.application.scheduling.preemptor import less_important
 from k8slab.domain.columns import LEAVING, Codes, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClockPort, ClusterStatePort, SchedulingQueuePort
-from k8slab.domain.queueing import PodInfo
+from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.errors import K8slabError
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.hints import hints_of

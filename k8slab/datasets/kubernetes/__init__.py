@@ -13,17 +13,8 @@ Each stage records what it skips in a `report.Report`.
 
 from __future__ import annotations
 
-import sys
-from typing import Any
-
+from k8slab._lazy import lazy_getattr
 from k8slab.datasets.kubernetes.pipeline import Which as Which
 from k8slab.datasets.kubernetes.sources import Source as Source
 
-_ALIASES = {"cluster_from_kubernetes": "Cluster", "workload_from_kubernetes": "Workload"}
-
-
-def __getattr__(name: str) -> Any:
-    """Resolve the function names of release 0.1.0 to the class methods that replace them."""
-    if name not in _ALIASES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(sys.modules["k8slab.datasets"], _ALIASES[name]).from_kubernetes
+__getattr__ = lazy_getattr(__name__)

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, scheduler_of
-from k8slab.domain.moving import (
+from k8slab.domain.node_autoscaling.disruption_labels import (
     DELETION_COST,
     DO_NOT_DISRUPT,
     GUARANTEED,

@@ -9,7 +9,7 @@ from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
 from k8slab.domain.api_parsing import describe, equality_of, selector_of
-from k8slab.domain.disruption import BudgetSpec
+from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 from k8slab.errors import InputError
 

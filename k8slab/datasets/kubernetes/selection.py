@@ -9,7 +9,7 @@ from k8slab.datasets.kubernetes.columns import Nodes
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.moving import DO_NOT_DISRUPT, SAFE_TO_EVICT
+from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SAFE_TO_EVICT
 
 # The volume sources that kube-scheduler's volume plugins examine.
 _SCHEDULED_VOLUMES: Final = frozenset({

@@ -15,8 +15,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
+from k8slab.domain.health.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.errors import InputError, PluginError
 
 MILLISECOND_NS: Final = 1_000_000

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from k8slab.domain.columns import NEVER
+from k8slab.domain.health.probes import INITIAL_RESULT, Probe, ProbeKind, ProbeResult
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.probes import INITIAL_RESULT, Probe, ProbeKind, ProbeResult
 from k8slab.errors import InputError
 
 _GOOD: Final = ProbeResult.SUCCESS

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import UNVALIDATED
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.conformance import Case, Difference, Outcome, raised, records
+from k8slab.experiments.conformance.runner import Case, Difference, Outcome, raised, records
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -140,7 +140,7 @@ def _workload(pods: list[Json]) -> Workload:
 
 
 def _one_pod(cluster: Cluster, workload: Workload, policy: Policy, scenario: Mapping[str, Any]) -> Json:
-    from k8slab.experiments.placement import columns
+    from k8slab.experiments.scheduling.placement import columns
     from k8slab.policies.plugins import SchedulingGates
 
     nodes, pods = columns(cluster, workload)

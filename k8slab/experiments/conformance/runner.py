@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
 # Each is loaded when it is asked for.
 _SUITES: Final = {
-    "kube-scheduler": "k8slab.experiments.conform_kube_scheduler:KubeScheduler",
-    "controllers": "k8slab.experiments.conform_controllers:ControllersSuite",
-    "raft": "k8slab.experiments.conform_raft:RaftSuite",
+    "kube-scheduler": "k8slab.experiments.conformance.kube_scheduler:KubeScheduler",
+    "controllers": "k8slab.experiments.conformance.controllers:ControllersSuite",
+    "raft": "k8slab.experiments.conformance.raft.suite:RaftSuite",
 }
 _SUFFIXES: Final = (".jsonl.gz", ".jsonl", ".json.gz", ".json")
 _LONGEST: Final = 200  # characters of a value in a message

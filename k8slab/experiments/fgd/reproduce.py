@@ -14,12 +14,12 @@ from typing import Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.comparison_runs import THREADS
-from k8slab.experiments.fgd_run import POLICIES, curves, run_fgd, summary
-from k8slab.experiments.fgd_trace import TRACES, Trace, read_trace
-from k8slab.experiments.go_random import check_go_seed
+from k8slab.experiments.fgd.go_random import check_go_seed
+from k8slab.experiments.fgd.reproduction import CURVES, Reproduction
+from k8slab.experiments.fgd.run import POLICIES, curves, run_fgd, summary
+from k8slab.experiments.fgd.trace import TRACES, Trace, read_trace
 from k8slab.experiments.progress import ProgressBar, progress_bar
-from k8slab.experiments.reproduction import CURVES, Reproduction
+from k8slab.experiments.scheduling.comparison_runs import THREADS
 from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT

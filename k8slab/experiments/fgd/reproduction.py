@@ -147,7 +147,7 @@ class Reproduction:
 
     def to_html(self, path: Path) -> Path:
         """Write the report, one HTML file that needs no other."""
-        from k8slab.analysis.reproduction import render
+        from k8slab.analysis.fgd.reproduction import render
 
         return write_text(path, render(self))
 
@@ -158,8 +158,8 @@ class Reproduction:
 
     def write_figures(self, output: OutputFolder, prefix: str = "") -> list[Path]:
         """Add the files of `save_figures` to the open folder `output`, with `prefix` before each name."""
+        from k8slab.analysis.fgd.reproduction import figures
         from k8slab.analysis.page import svg
-        from k8slab.analysis.reproduction import figures
 
         return [
             output.write_text(f"{prefix}{figure.name}.svg", svg(figure.draw, figure.height).decode())

@@ -9,8 +9,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.experiments.fgd_trace import Arrivals, Trace
-from k8slab.kernels import gpu as kernels
+from k8slab.experiments.fgd.trace import Arrivals, Trace
+from k8slab.kernels.scheduling import gpu as kernels
 
 Floats = npt.NDArray[np.float64]
 
@@ -70,7 +70,7 @@ class FgdRun:
         return [(self.trace.shape_names[int(shapes[row])], int(counts[row])) for row in order]
 
     def classes(self) -> dict[str, float]:
-        """Idle milli at the end by what keeps typical pods from them; see kernels.gpu.CLASSES."""
+        """Idle milli at the end by what keeps typical pods from them; see kernels.scheduling.gpu.CLASSES."""
         nodes, sums, one = self.nodes, np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
         for i in range(len(nodes.cpu)):
             kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, one)

@@ -16,8 +16,8 @@ from k8slab.domain.columns import Codes, Ints
 from k8slab.domain.devices import MOST_DEVICES
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.experiments.go_random import GoRandom
-from k8slab.kernels.gpu import WHOLE, Nodes, Shapes, Typical, idle_nodes
+from k8slab.experiments.fgd.go_random import GoRandom
+from k8slab.kernels.scheduling.gpu import WHOLE, Nodes, Shapes, Typical, idle_nodes
 from k8slab.policies.gpu_shapes import Shape, accepted, counted, most_frequent, pod_shapes, shapes_of, typical_of
 
 # The paper's 17 traces by the figure that they are drawn in. gpushare20 has no published values.

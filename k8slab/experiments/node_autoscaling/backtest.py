@@ -14,13 +14,13 @@ from k8slab.domain.api_parsing import listed
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import statistics
+from k8slab.experiments.node_autoscaling.relocation import resettled
+from k8slab.experiments.parallel import side_by_side
 from k8slab.experiments.progress import progress_bar
-from k8slab.experiments.resettling import resettled
+from k8slab.experiments.runtime.run import Run
+from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.seeds import checked_seeds
-from k8slab.experiments.side_by_side import side_by_side
-from k8slab.experiments.simulation import Simulation
-from k8slab.experiments.simulation_run import Run
-from k8slab.simulation.instance_types import GROUP_LABEL, cluster_of
+from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, cluster_of
 from k8slab.units import counted, duration_ns, format_duration, joined
 
 if TYPE_CHECKING:
@@ -253,10 +253,10 @@ class BacktestPlots:
         self._result = result
 
     def pareto(self, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:
-        """Cost against waiting: a point a run, a larger one an autoscaler's mean. See k8slab.analysis.backtests."""
-        from k8slab.analysis import backtests
+        """Cost against waiting: a point a run, a larger one an autoscaler's mean. See k8slab.analysis.node_autoscaling.backtest_plots."""
+        from k8slab.analysis.node_autoscaling import backtest_plots
 
-        return backtests.pareto(self._result, x, y, ax)
+        return backtest_plots.pareto(self._result, x, y, ax)
 
     def __repr__(self) -> str:
         return "<plots of a backtest: .pareto()>"

@@ -13,7 +13,7 @@ from k8slab.domain.pod_spec import Owner
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
 from k8slab.errors import InputError
-from k8slab.simulation.workloads import DaemonSet
+from k8slab.simulation.workloads.specs import DaemonSet
 
 
 def resettled(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload | DaemonSet, ...]]:

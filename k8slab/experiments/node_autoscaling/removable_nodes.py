@@ -13,10 +13,10 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column, texts
-from k8slab.application.fits import Fits
-from k8slab.application.running_pods import BARE, BLOCKERS, LOCAL, MOVES, STAYS, RunningPods
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.running_pods import BARE, BLOCKERS, LOCAL, MOVES, STAYS, RunningPods
 from k8slab.domain.columns import Ints
-from k8slab.domain.moving import SCALE_DOWN_DISABLED
+from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
@@ -24,7 +24,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuConstraints, GpuModel, check_gpu_model
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.trying import filters_only, without_node
+from k8slab.policies.trial_placement import filters_only, without_node
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -111,7 +111,7 @@ class RemovableNodes:
 
 def _state_of(source: Any) -> ClusterStatePort:
     from k8slab.datasets import Cluster as ClusterType
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
     from k8slab.state import ClusterState
 
     if isinstance(source, ClusterState):
@@ -201,7 +201,7 @@ class _Asking:
 
     def _tried(self, nodes: Ints, report: Callable[[int], None]) -> tuple[Ints, Ints]:
         """Where each pod would go, and which of each node's fits nowhere (an index into rows); -1 for none."""
-        from k8slab.kernels.refit import empty_each, link
+        from k8slab.kernels.node_autoscaling.repacking import empty_each, link
 
         state, fits = self._state, self._fits
         movers = np.flatnonzero(self._kinds == MOVES)

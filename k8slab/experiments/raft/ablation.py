@@ -18,7 +18,7 @@ import pandas as pd
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.statistics import bootstrap_mean
-from k8slab.simulation.elections import Elections, ElectionSetup, run_elections
+from k8slab.simulation.raft.elections import Elections, ElectionSetup, run_elections
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -102,7 +102,7 @@ class Ablation:
 
     def plot(self, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
         """A line a set of switches over the levels, with the means' intervals."""
-        from k8slab.analysis.raft_plots import ablation_plot
+        from k8slab.analysis.raft.plots import ablation_plot
 
         return ablation_plot(self, metric, ax=ax)
 

@@ -7,10 +7,10 @@ from html import escape
 from typing import Any, Final
 
 from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.parallel import side_by_side
 from k8slab.experiments.progress import progress_bar
-from k8slab.experiments.side_by_side import side_by_side
 from k8slab.limits import TRIALS
-from k8slab.simulation.raft_lab import RaftLab
+from k8slab.simulation.raft.lab import RaftLab
 
 # About half a second of work: short enough for the bar to move and for Ctrl-C to be prompt.
 _BLOCK: Final = 20

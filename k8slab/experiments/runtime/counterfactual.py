@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.parallel import side_by_side
 from k8slab.experiments.progress import progress_bar
-from k8slab.experiments.side_by_side import side_by_side
 from k8slab.experiments.statistics import Floats, identical_runs, paired_differences
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import write_text
@@ -21,8 +21,8 @@ from k8slab.units import format_duration
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.simulation import Simulation
-    from k8slab.experiments.simulation_run import Metrics, Run
+    from k8slab.experiments.runtime.run import Metrics, Run
+    from k8slab.experiments.runtime.simulation import Simulation
 
 Pair = tuple["Metrics", "Metrics"]
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")

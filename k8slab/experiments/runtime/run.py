@@ -21,18 +21,18 @@ from k8slab.extras import install_hint
 from k8slab.files.csv_writer import csv_bytes
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.routing import missing_profile_notices
-from k8slab.simulation.workloads import pods_by_scheduler
+from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.analysis.run_plots import RunPlots
+    from k8slab.analysis.runtime.run_plots import RunPlots
     from k8slab.domain.models import SelfHealingEvent
-    from k8slab.experiments.counterfactual import Counterfactual
-    from k8slab.experiments.simulation import Simulation
-    from k8slab.simulation.history import History
-    from k8slab.simulation.world import World
+    from k8slab.experiments.runtime.counterfactual import Counterfactual
+    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
 
 DERIVED: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
                   "node_groups", "node_intervals", "descheduled")  # fmt: skip
@@ -67,7 +67,9 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         self._made: dict[str, pd.DataFrame] = {}
 
     def __getitem__(self, name: str) -> pd.DataFrame:
-        from k8slab.analysis import run_descheduling, run_frames, run_health, run_nodes, run_store
+        from k8slab.analysis.node_autoscaling import node_frames
+        from k8slab.analysis.raft import store_frames
+        from k8slab.analysis.runtime import descheduling_frames, health_frames, run_frames
 
         if name not in self._names:
             raise UnknownName("frame", name, self._names)
@@ -80,14 +82,14 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
                     "pods": run_frames.pods_frame,
                     "nodes": run_frames.nodes_frame,
                     "utilization": run_frames.utilization_frame,
-                    "availability": run_health.availability_frame,
-                    "detectors": run_health.detectors_frame,
-                    "detections": run_health.detections_frame,
-                    "descheduled": run_descheduling.moves_frame,
-                    "node_groups": run_nodes.node_groups_frame,
-                    "node_intervals": run_nodes.node_intervals_frame,
-                    "commits": run_store.commits_frame,
-                    "leaderless": run_store.leaderless_frame,
+                    "availability": health_frames.availability_frame,
+                    "detectors": health_frames.detectors_frame,
+                    "detections": health_frames.detections_frame,
+                    "descheduled": descheduling_frames.moves_frame,
+                    "node_groups": node_frames.node_groups_frame,
+                    "node_intervals": node_frames.node_intervals_frame,
+                    "commits": store_frames.commits_frame,
+                    "leaderless": store_frames.leaderless_frame,
                 }[name]
                 self._made[name] = make(self._world, self._history)
         return self._made[name]
@@ -119,7 +121,7 @@ class Run:
     """
 
     def __init__(self, simulation: Simulation, world: World, seconds: float, *, interrupted: bool = False) -> None:
-        from k8slab.simulation.history import History, Resizes
+        from k8slab.simulation.runtime.history import History, Resizes
 
         self.simulation = simulation
         self.until_ns = world.clock.now()
@@ -139,7 +141,7 @@ class Run:
 
     def summary(self) -> pd.DataFrame:
         """One row a metric: metric, value, unit. Means are over the run's time, each value by how long it lasted."""
-        from k8slab.analysis.run_frames import summary_frame
+        from k8slab.analysis.runtime.run_frames import summary_frame
 
         return summary_frame(self.metrics)
 
@@ -156,7 +158,7 @@ class Run:
         metrics = {**self._pod_metrics(), **self._wait_metrics(), **self._cluster_metrics(), **self._told_metrics()}
         if self.simulation.store is None:
             return metrics
-        from k8slab.analysis.run_store import store_metrics
+        from k8slab.analysis.raft.store_frames import store_metrics
 
         return {**metrics, **store_metrics(self)}
 
@@ -182,7 +184,7 @@ class Run:
         return {f"pending_{name}": (float(value), "s") for name, value in at.items()}
 
     def _cluster_metrics(self) -> Metrics:
-        from k8slab.analysis.run_health import unavailable_percent
+        from k8slab.analysis.runtime.health_frames import unavailable_percent
 
         history, state = self._history, self._world.state
         whole = np.array([0, max(self.until_ns, 1)])
@@ -207,8 +209,8 @@ class Run:
         return int((self._world.sink.columns(table)[column] == value).sum()) if self._world.sink.count(table) else 0
 
     def _told_metrics(self) -> Metrics:
-        from k8slab.analysis.run_descheduling import descheduling_metrics
-        from k8slab.analysis.run_nodes import node_metrics
+        from k8slab.analysis.node_autoscaling.node_frames import node_metrics
+        from k8slab.analysis.runtime.descheduling_frames import descheduling_metrics
 
         told: Metrics = {f"{table}_told": (self._world.sink.count(table), "count") for table in TABLES}
         # Drawn ahead; those of nodes that were taken away by then never were.
@@ -230,7 +232,7 @@ class Run:
 
         Raises InputError for less than one seed, and Interrupted after Ctrl-C, with the pairs so far as `partial`.
         """
-        from k8slab.experiments.counterfactual import lived_otherwise
+        from k8slab.experiments.runtime.counterfactual import lived_otherwise
 
         return lived_otherwise(self, self.simulation.replaced(policy=policy, **changes), seeds, workers, progress)
 
@@ -239,7 +241,7 @@ class Run:
     @property
     def plot(self) -> RunPlots:
         """The pictures: `run.plot.timeline()` and the others."""
-        from k8slab.analysis.run_plots import RunPlots
+        from k8slab.analysis.runtime.run_plots import RunPlots
 
         return RunPlots(self)
 
@@ -248,7 +250,7 @@ class Run:
 
         limit : the last so many alone. The frame `healing` has the same as rows; time 0 is 1970 here.
         """
-        from k8slab.application.healing_events import healing_event
+        from k8slab.application.health.healing_events import healing_event
 
         state, told = self._world.state, self._world.sink.columns("healing")
         names = {"pod": (told["pod_row"], state.pod_name), "node": (told["node_row"], state.node_name)}
@@ -311,7 +313,7 @@ class Run:
 
         against : what another policy made of the same time, shown beside
         """
-        from k8slab.analysis.simulation_report import render
+        from k8slab.analysis.runtime.report import render
 
         return write_text(Path(path), render(self, against))
 

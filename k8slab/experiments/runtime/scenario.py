@@ -11,7 +11,7 @@ from typing import Any, Final, Never
 
 import numpy as np
 
-from k8slab.application.namespaces import LimitRange, Namespace, Quota, all_rules
+from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.inputs import classify, read_pending, read_workload
 from k8slab.datasets.taints import parse_tolerations
@@ -19,32 +19,32 @@ from k8slab.domain.api_parsing import describe
 from k8slab.domain.columns import Codes
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
-from k8slab.experiments.scenario_health import FAULTS, check_faults, health_of
-from k8slab.experiments.simulation import Simulation
+from k8slab.experiments.runtime.scenario_health import FAULTS, check_faults, health_of
+from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.limits import PODS
 from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
 from k8slab.policies import Policy, as_policy, is_policy_file, policy
 from k8slab.policies.routing import scheduler_names
-from k8slab.simulation.arrivals import ARRIVALS, Replay
 from k8slab.simulation.distributions import DISTRIBUTIONS
-from k8slab.simulation.hpa_manifest import autoscaler_arguments
-from k8slab.simulation.store import Store
-from k8slab.simulation.usage import Load, Usage
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet, initial_pods
+from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
+from k8slab.simulation.raft.store import Store
+from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet, initial_pods
+from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import amount, duration_ns
 
 Table = Mapping[str, Any]
 
 # kind -> "module:Class", loaded when a scenario names it; its keys are the class's arguments.
 AUTOSCALERS: Final[dict[str, str]] = {
-    "horizontal": "k8slab.simulation.autoscalers:HorizontalAutoscaler",
-    "threshold": "k8slab.simulation.autoscalers:ThresholdAutoscaler",
-    "descheduler": "k8slab.simulation.descheduling:Descheduler",
-    "vertical": "k8slab.simulation.vertical:VerticalAutoscaler",
-    "cluster": "k8slab.simulation.node_autoscalers:ClusterAutoscaler",
-    "karpenter": "k8slab.simulation.karpenter:Karpenter",
+    "horizontal": "k8slab.simulation.pod_autoscaling.horizontal:HorizontalAutoscaler",
+    "threshold": "k8slab.simulation.pod_autoscaling.horizontal:ThresholdAutoscaler",
+    "descheduler": "k8slab.simulation.disruption.descheduling:Descheduler",
+    "vertical": "k8slab.simulation.pod_autoscaling.vertical:VerticalAutoscaler",
+    "cluster": "k8slab.simulation.node_autoscaling.cluster_autoscaler:ClusterAutoscaler",
+    "karpenter": "k8slab.simulation.node_autoscaling.karpenter:Karpenter",
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
@@ -86,7 +86,7 @@ def parse_scenario(text: str, source: str = "scenario", *, folder: Path | None =
 
 def example_scenario() -> str:
     """A scenario to begin with, every key of it explained: TOML."""
-    return resources.files("k8slab.experiments").joinpath("example_scenario.toml").read_text(encoding="utf-8")
+    return resources.files(__package__).joinpath("example_scenario.toml").read_text(encoding="utf-8")
 
 
 def scenario_of(
@@ -192,7 +192,7 @@ class _Reader:
 
     def started_cluster(self, settings: Table) -> Cluster:
         """What an [[autoscaler]] of kind cluster or karpenter starts with."""
-        from k8slab.simulation.instance_types import cluster_of
+        from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
         autoscalers = self.named(settings, "autoscaler", AUTOSCALERS)
         groups = [group for one in autoscalers for group in getattr(one, "groups", ())]
@@ -203,8 +203,8 @@ class _Reader:
 
     def group_cluster(self, table: Table) -> Cluster:
         """[cluster] groups = [{name = "web", instance_type = "general-4", initial = 3}], catalogue = "types.csv"."""
-        from k8slab.simulation.instance_types import cluster_of
-        from k8slab.simulation.node_autoscalers import groups_of
+        from k8slab.simulation.node_autoscaling.cluster_autoscaler import groups_of
+        from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
         catalogue = table.get("catalogue")
         path = None if catalogue is None else str(self.folder / str(catalogue))
@@ -214,8 +214,8 @@ class _Reader:
 
     def pool_cluster(self, table: Table) -> Cluster:
         """[cluster] node_pools = [{name = "web", initial = {general-4 = 3}}], as Karpenter has them."""
-        from k8slab.simulation.instance_types import cluster_of
-        from k8slab.simulation.karpenter import Karpenter
+        from k8slab.simulation.node_autoscaling.instance_types import cluster_of
+        from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 
         catalogue = {"catalogue": str(self.folder / str(table["catalogue"]))} if "catalogue" in table else {}
         found = self.build(Karpenter, {**table, **catalogue}, "[cluster]")

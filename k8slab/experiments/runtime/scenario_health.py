@@ -8,22 +8,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.domain.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
+from k8slab.domain.health.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import UnknownName
-from k8slab.simulation.drains import Drain
-from k8slab.simulation.fault_times import FaultTargets
-from k8slab.simulation.faults import KINDS
-from k8slab.simulation.health import DisruptionBudget, Health
-from k8slab.simulation.node_labels import launch_labels
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, StatefulSet
+from k8slab.simulation.disruption.drains import Drain
+from k8slab.simulation.health.fault_times import FaultTargets
+from k8slab.simulation.health.faults import KINDS
+from k8slab.simulation.health.specs import DisruptionBudget, Health
+from k8slab.simulation.node_autoscaling.node_labels import launch_labels
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster
-    from k8slab.experiments.scenario import _Reader
-    from k8slab.simulation.fault_base import Fault
+    from k8slab.experiments.runtime.scenario import _Reader
+    from k8slab.simulation.health.fault_base import Fault
 
 Table = Mapping[str, Any]
 FAULTS: Final = {kind: f"{fault.__module__}:{fault.__name__}" for kind, fault in KINDS.items()}

@@ -18,17 +18,17 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.routing import missing_profile_notices
-from k8slab.simulation.workloads import pods_by_scheduler
+from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster
-    from k8slab.experiments.simulation_run import Run
-    from k8slab.simulation.fault_base import Fault
-    from k8slab.simulation.health import Health
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.simulation.health.fault_base import Fault
+    from k8slab.simulation.health.specs import Health
     from k8slab.simulation.namespaces import Namespace
-    from k8slab.simulation.store import Store
-    from k8slab.simulation.workloads import Part
+    from k8slab.simulation.raft.store import Store
+    from k8slab.simulation.workloads.specs import Part
 
 # So many objects are made before cyclic garbage is looked for; Python's own is 700.
 _OBJECTS: Final = 200_000
@@ -41,9 +41,9 @@ class Simulation:
     cluster     : the nodes, and what already runs there; it may be empty, for a node autoscaler to fill
     workload    : a Workload, whose pods come at its arrival_ns (at once, if it has none) and run for its
                   duration_ns (on and on); or a PodStream, Deployment, StatefulSet, Job or DaemonSet; or several
-    autoscalers : of k8slab.simulation.autoscalers
-    faults      : of k8slab.simulation.faults
-    health      : who watches and heals, see k8slab.simulation.health.Health; Kubernetes' own ways by default
+    autoscalers : of k8slab.simulation.pod_autoscaling.horizontal
+    faults      : of k8slab.simulation.health.faults
+    health      : who watches and heals, see k8slab.simulation.health.specs.Health; Kubernetes' own ways by default
     store       : a k8slab.simulation.Store, through which all loops write: they act once it has committed, and
                   not while nobody leads it. By default what is decided takes effect at once
     policy      : a name of policy_names(), or a Policy
@@ -79,7 +79,7 @@ class Simulation:
         gpu_model: GpuModel = "devices",
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
-        from k8slab.simulation.node_labels import launch_labels, warn_of_missing_labels
+        from k8slab.simulation.node_autoscaling.node_labels import launch_labels, warn_of_missing_labels
 
         if not isinstance(cluster, ClusterType):
             raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster")
@@ -96,7 +96,7 @@ class Simulation:
         emit_warnings(missing_profile_notices(self.policy, pods_by_scheduler(self.parts)))
         self.namespaces = listed(namespaces, "namespaces", "Namespaces")
         if self.namespaces or priority_classes:
-            from k8slab.application.namespaces import all_rules
+            from k8slab.application.admission.namespaces import all_rules
 
             all_rules(self.namespaces, priority_classes or {})
         self.priority_classes = dict(priority_classes or {})
@@ -112,7 +112,7 @@ class Simulation:
         Raises InputError for a time that is none, and Interrupted after Ctrl-C: its `partial` is the
         Run up to that instant.
         """
-        from k8slab.experiments.simulation_run import Run
+        from k8slab.experiments.runtime.run import Run
 
         until_ns = duration_ns(until, "until", least_ns=1)
         world = self._world(until_ns)
@@ -177,10 +177,10 @@ class Simulation:
         }  # fmt: skip
 
     def _world(self, until_ns: int) -> Any:
-        from k8slab.simulation.engine import new_world, pod_templates
-        from k8slab.simulation.evicting import end_those_leaving
-        from k8slab.simulation.health import build_health, build_preemption
-        from k8slab.simulation.node_labels import launch_labels
+        from k8slab.simulation.disruption.evictor import end_those_leaving
+        from k8slab.simulation.health.specs import build_health, build_preemption
+        from k8slab.simulation.node_autoscaling.node_labels import launch_labels
+        from k8slab.simulation.runtime.engine import new_world, pod_templates
 
         policy = effective_policy(self.policy, self.gpu_model, self.cluster, *map(pod_templates, self.parts))
         world = new_world(self.cluster, self.parts, policy, self.seed, until_ns)
@@ -196,11 +196,11 @@ class Simulation:
 
             build_admission(world, self.namespaces, self.priority_classes)
         if self.autoscalers:
-            from k8slab.simulation.autoscalers import build_autoscalers
+            from k8slab.simulation.pod_autoscaling.horizontal import build_autoscalers
 
             build_autoscalers(self.autoscalers, world)
         if self.store is not None:
-            from k8slab.simulation.committing import build_store
+            from k8slab.simulation.raft.commit_delay import build_store
 
             build_store(world, self.store)
         return world
@@ -212,7 +212,7 @@ class Simulation:
 
 def _parts_of(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     from k8slab.datasets import Workload
-    from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet
+    from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
 
     kinds = (Workload, PodStream, Deployment, StatefulSet, Job, DaemonSet)
     parts = (workload,) if isinstance(workload, kinds) else tuple(workload)
@@ -225,7 +225,7 @@ def _parts_of(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
 
 def _sequential_pods(parts: Sequence[Part]) -> int:
     """Count the pods that may start one after another in a single instant, if they start or finish in no time."""
-    from k8slab.simulation.workloads import Job, StatefulSet
+    from k8slab.simulation.workloads.specs import Job, StatefulSet
 
     replicas = sum(part.replicas for part in parts if isinstance(part, StatefulSet))
     return replicas + sum(part.completions for part in parts if isinstance(part, Job))
@@ -235,7 +235,7 @@ def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
     """UnknownName for a request that no node could ever hold, as it is misspelt: "cpus". Traces ask what they ask."""
     from k8slab.datasets import Workload
     from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, is_known
-    from k8slab.simulation.workloads import PodStream
+    from k8slab.simulation.workloads.specs import PodStream
 
     there = cluster.schema.names
     for part in parts:

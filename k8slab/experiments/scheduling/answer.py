@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Final
 import pandas as pd
 
 from k8slab.analysis.style import resource_name
-from k8slab.experiments.placement_metrics import NODE_COUNTS
+from k8slab.experiments.scheduling.placement_metrics import NODE_COUNTS
 from k8slab.experiments.statistics import behind_best, seeds_needed
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 _REASONS_HINT: Final = "k8slab.schedule(cluster, workload).unschedulable() lists the reasons."
 

@@ -16,12 +16,13 @@ from k8slab import limits
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
-from k8slab.experiments.comparison import Comparison
-from k8slab.experiments.comparison_runs import Runner, Task
-from k8slab.experiments.current_placement import current_placement
-from k8slab.experiments.orders import ORDER_RULES, check_node_order
-from k8slab.experiments.placement import check_inputs, checked_departures
-from k8slab.experiments.placement_metrics import (
+from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.scheduling.comparison import Comparison
+from k8slab.experiments.scheduling.comparison_runs import Runner, Task
+from k8slab.experiments.scheduling.current_placement import current_placement
+from k8slab.experiments.scheduling.orders import ORDER_RULES, check_node_order
+from k8slab.experiments.scheduling.placement import check_inputs, checked_departures
+from k8slab.experiments.scheduling.placement_metrics import (
     Measurement,
     Metrics,
     curves_frame,
@@ -29,7 +30,6 @@ from k8slab.experiments.placement_metrics import (
     measured_resources,
     measured_row,
 )
-from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.seeds import checked_seeds
 from k8slab.policies import Policy, as_policy, gpu_policy_names, policy_names
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd

@@ -20,11 +20,11 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
-from k8slab.experiments.current_placement import CURRENT, current_placement
-from k8slab.experiments.node_order_sensitivity import measure_sensitivity
-from k8slab.experiments.orders import ORDER_RULES, order_pods, reorder_departures
-from k8slab.experiments.placement import Placement, schedule
-from k8slab.experiments.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
+from k8slab.experiments.scheduling.current_placement import CURRENT, current_placement
+from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensitivity
+from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods, reorder_departures
+from k8slab.experiments.scheduling.placement import Placement, schedule
+from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.feasibility import GpuModel
@@ -209,7 +209,7 @@ class Comparison:
 
     def answer(self) -> str:
         """Summarize the result in a few sentences."""
-        from k8slab.experiments.answer import answer
+        from k8slab.experiments.scheduling.answer import answer
 
         return answer(self)
 
@@ -305,7 +305,7 @@ class Comparison:
 
         OutputError if it can't be written.
         """
-        from k8slab.analysis.report import render
+        from k8slab.analysis.scheduling.report import render
 
         return write_text(Path(path), render(self, recipe))
 
@@ -332,7 +332,7 @@ class Comparison:
 
     def table(self) -> pd.DataFrame:
         """Return the main metrics as text: one row per policy, best first, with means and confidence intervals."""
-        from k8slab.analysis.metric_text import cell_text, label_of, shown_metrics
+        from k8slab.analysis.scheduling.metric_text import cell_text, label_of, shown_metrics
 
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
         columns = {label_of(metric): [texts[name, metric] for name in self.ranked()] for metric in shown_metrics(self)}

@@ -11,10 +11,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.domain.columns import Ints
-from k8slab.experiments.orders import order_nodes, order_pods, reorder_departures
-from k8slab.experiments.placement import columns, place_columns
-from k8slab.experiments.placement_metrics import Measurement, Metrics, measure
 from k8slab.experiments.progress import ProgressBar
+from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
+from k8slab.experiments.scheduling.placement import columns, place_columns
+from k8slab.experiments.scheduling.placement_metrics import Measurement, Metrics, measure
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import GpuModel
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.experiments.placement import Placement
+from k8slab.experiments.scheduling.placement import Placement
 from k8slab.policies import FILTERS, Policy
 
 if TYPE_CHECKING:

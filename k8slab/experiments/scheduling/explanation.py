@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.axes import Axes
 
-    from k8slab.experiments.placement import Placement
-    from k8slab.experiments.smallest_change import SmallestChange
+    from k8slab.experiments.scheduling.placement import Placement
+    from k8slab.experiments.scheduling.smallest_change import SmallestChange
     from k8slab.policies import Evaluation
     from k8slab.policies.policy import Eviction
     from k8slab.policies.preemption import Preemption
@@ -62,7 +62,7 @@ class Explanation:
     @classmethod
     def of(cls, placement: Placement, row: int, number: int) -> Explanation:
         """Make the decision again on the pod of a workload row that arrived as `number`."""
-        from k8slab.experiments.smallest_change import smallest_change_on
+        from k8slab.experiments.scheduling.smallest_change import smallest_change_on
 
         snapshot = placement.snapshot(number)
         profile = placement.effective_policy.for_pod(snapshot.pods, row)

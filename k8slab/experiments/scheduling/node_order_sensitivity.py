@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.experiments.comparison_runs import Runner, Task
 from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.scheduling.comparison_runs import Runner, Task
 from k8slab.policies import Policy
 
 if TYPE_CHECKING:
-    from k8slab.experiments.comparison import Comparison
+    from k8slab.experiments.scheduling.comparison import Comparison
 
 _ORDERS: Final = ("given", "smallest-first", "largest-first")
 

@@ -17,9 +17,9 @@ from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.orders import order_nodes
 from k8slab.experiments.progress import progress_bar
-from k8slab.experiments.retrace import Retrace
+from k8slab.experiments.scheduling.orders import order_nodes
+from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.plots import PlacementPlots
     from k8slab.datasets import Cluster, Workload
-    from k8slab.experiments.explanation import Difference, Explanation
+    from k8slab.experiments.scheduling.explanation import Difference, Explanation
     from k8slab.state import ClusterState
 
 
@@ -484,7 +484,7 @@ class Placement:
 
         pod : its name, or its row in the workload. Raises UnknownName for a pod that isn't.
         """
-        from k8slab.experiments.explanation import Explanation
+        from k8slab.experiments.scheduling.explanation import Explanation
 
         row = self._row_of(pod)
         return Explanation.of(self, row, int(self._arrival_of[row]))
@@ -494,7 +494,7 @@ class Placement:
 
         Raises InputError unless both placed the same pods in the same order.
         """
-        from k8slab.experiments.explanation import Difference
+        from k8slab.experiments.scheduling.explanation import Difference
 
         if not isinstance(other, Placement):
             raise InputError(f"other is a {type(other).__name__}; wanted a Placement, as k8slab.schedule() gives")

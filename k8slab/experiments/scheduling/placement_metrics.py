@@ -15,8 +15,8 @@ from k8slab.analysis.utilization import stranded_amounts
 from k8slab.domain.columns import Ints, to_read
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, K8slabError, PluginError
-from k8slab.experiments.orders import is_per_node
-from k8slab.experiments.placement import Placement
+from k8slab.experiments.scheduling.orders import is_per_node
+from k8slab.experiments.scheduling.placement import Placement
 from k8slab.kernels import utilization as kernels
 
 if TYPE_CHECKING:

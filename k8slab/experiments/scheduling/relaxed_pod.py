@@ -15,7 +15,7 @@ from k8slab.domain.devices import GPU_MEMORY, SPEC_LABEL, WHOLE, Held, milli_uni
 from k8slab.domain.pod_spec import PodSpec, PodTerm, SpreadConstraint
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selector_mask
-from k8slab.experiments.constraints import SHIPPED, Constraint, Constraints, Lifted
+from k8slab.experiments.scheduling.constraints import SHIPPED, Constraint, Constraints, Lifted
 from k8slab.policies.filtering import Filtering
 from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, NodeAffinity, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import has_accepted_model

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.policies.run import take_off
+from k8slab.policies.engine.stepwise import take_off
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
 
 
 class Retrace:

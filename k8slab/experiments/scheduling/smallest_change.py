@@ -21,8 +21,8 @@ import numpy as np
 
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.resources import PODS, unit_of
-from k8slab.experiments.constraints import Constraint, Lifted
-from k8slab.experiments.relaxed_pod import RelaxedPod, as_it_is
+from k8slab.experiments.scheduling.constraints import Constraint, Lifted
+from k8slab.experiments.scheduling.relaxed_pod import RelaxedPod, as_it_is
 from k8slab.policies.plugins import InterPodAffinity, PodTopologySpread
 from k8slab.policies.snapshot import Snapshot
 from k8slab.units import counted, format_amount, joined

@@ -20,7 +20,8 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import manifest as manifests
-from k8slab.experiments.placement import (
+from k8slab.experiments.progress import ProgressBar, progress_bar
+from k8slab.experiments.scheduling.placement import (
     Placement,
     check_inputs,
     checked_departures,
@@ -28,8 +29,7 @@ from k8slab.experiments.placement import (
     columns,
     place_columns,
 )
-from k8slab.experiments.placement_metrics import measured_row
-from k8slab.experiments.progress import ProgressBar, progress_bar
+from k8slab.experiments.scheduling.placement_metrics import measured_row
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.policy import check_seed, check_ties
@@ -67,7 +67,7 @@ class WhatIf:
 
     def plot(self, metric: str = "placed_percent", ax: Axes | None = None) -> Axes:
         """One bar a variant of a number of `frame`. Raises UnknownName for a column that isn't one."""
-        from k8slab.analysis.comparisons import metric_name
+        from k8slab.analysis.scheduling.comparison_plots import metric_name
         from k8slab.analysis.style import color, finish, names_on_y, new_axes
 
         numbers = [name for name in self.frame if self.frame[name].dtype.kind in "if"]

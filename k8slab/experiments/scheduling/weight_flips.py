@@ -13,7 +13,7 @@ from k8slab.experiments.progress import progress_bar
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.placement import Placement
+    from k8slab.experiments.scheduling.placement import Placement
     from k8slab.policies import Evaluation
 
 

@@ -16,8 +16,8 @@ from typing import Any
 
 from numba.core.caching import FunctionCache, IndexDataCacheFile, NullCache
 
-from k8slab.kernels import _compiling
-from k8slab.kernels._sources import source_hash
+from k8slab.kernels._numba import compile_notice
+from k8slab.kernels._numba.sources import source_hash
 
 
 def cache_for(function: Callable[..., Any]) -> Any:
@@ -69,7 +69,7 @@ class _KernelCache(FunctionCache):
         except Exception:  # a damaged data file
             found = None
         if found is None:
-            _compiling.tell()
+            compile_notice.tell()
         return found
 
     def save_overload(self, sig: Any, data: Any) -> None:
@@ -81,4 +81,4 @@ class _NoCache(NullCache):
     """Stores nothing, but still announces each compilation."""
 
     def load_overload(self, sig: Any, target_context: Any) -> None:
-        _compiling.tell()
+        compile_notice.tell()

@@ -7,7 +7,7 @@ that took 60 s where this takes 14. Here a function that is called by another is
 text, and left to the one that Python calls, which is optimised as a whole.
 
 What numba calls internal is used, all of it here and in `_lending`, `_steps` and `_typing`, which this file alone
-uses; `kernels._jit` is its only user.
+uses; `kernels._numba.jit` is its only user.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from numba.core.dispatcher import _FunctionCompiler  # type: ignore[attr-defined
 from numba.core.registry import CPUDispatcher
 from numba.core.types.misc import unliteral
 
-from k8slab.kernels._lending import lent, owned
-from k8slab.kernels._steps import Pipeline
-from k8slab.kernels._typing import Typing
+from k8slab.kernels._numba.pipeline import Pipeline
+from k8slab.kernels._numba.struct_passing import lent, owned
+from k8slab.kernels._numba.typing_cache import Typing
 
 
 class _Flags(compiler.Flags):

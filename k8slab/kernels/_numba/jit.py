@@ -45,7 +45,7 @@ def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False
     try:
         from numba.core.options import DefaultOptions
 
-        from k8slab.kernels._cache import cache_for
+        from k8slab.kernels._numba.cache import cache_for
     except ImportError:
         # A numba that has moved these internals still compiles the kernel, once per process.
         compiled = njit(**options)(function)
@@ -62,6 +62,6 @@ def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False
 def _dispatcher(function: Callable[..., Any], options: dict[str, Any], version: tuple[int, int]) -> Any:
     if version not in _TRIED:
         return njit(**options)(function)
-    from k8slab.kernels._calling import Kernel
+    from k8slab.kernels._numba.dispatcher import Kernel
 
     return Kernel(function, options)

@@ -10,7 +10,7 @@ from numba.core.compiler_machinery import register_pass
 from numba.core.typed_passes import NativeLowering, NopythonRewrites
 from numba.core.untyped_passes import InlineClosureLikes, IRProcessing
 
-from k8slab.kernels._lending import Borrowing, LoweringOfLent
+from k8slab.kernels._numba.struct_passing import Borrowing, LoweringOfLent
 
 
 @register_pass(mutates_CFG=True, analysis_only=False)

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-_KERNELS: Final = Path(__file__).parent
+_KERNELS: Final = Path(__file__).parents[1]
 _PACKAGE: Final = "k8slab.kernels"
 # Every process reads these files at start-up, and a regular expression is much cheaper than parsing them.
 _IMPORT: Final = re.compile(r"^[ \t]*(?:from\s+([\w.]+)\s+)?import\s+(\([^)]*\)|(?:\\\n|[^\n])*)", re.MULTILINE)

@@ -11,13 +11,13 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 # A node's condition.
 ABSENT, OPEN, CORDONED, UNREADY = range(4)
-# What a pod is to a node that should go, as application.running_pods has it; other kinds hold it.
+# What a pod is to a node that should go, as application.node_autoscaling.running_pods has it; other kinds hold it.
 MOVES, STAYS = 0, 1
 
 

@@ -1,13 +1,13 @@
 """Pods tried on nodes that are there and on new ones whose type is still open: a simulated scheduling by Karpenter.
 
-Columns as in kernels.claims_columns. Amounts are exact int64.
+Columns as in kernels.node_autoscaling.node_claims_columns. Amounts are exact int64.
 """
 
 from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
 
 # What becomes of a pod that finds no room: it goes on waiting, or all has failed. One that would move mustn't count on
 # nodes that aren't there yet either.

@@ -1,6 +1,6 @@
-"""As kernels.claims, for pods that look at others or prefer something, with one new node at the most.
+"""As kernels.node_autoscaling.node_claims, for pods that look at others or prefer something, with one new node at the most.
 
-What pods ask of one another is written down as kernels.company has it, of H hosts: nodes that are there, those that
+What pods ask of one another is written down as kernels.scheduling.inter_pod has it, of H hosts: nodes that are there, those that
 come, and two empty ones of each domain (a zone, a rack, ...) that a new node may be in.
 """
 
@@ -11,9 +11,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
-from k8slab.kernels.claims import MANY, MOVING, PENDING, STUCK, UPCOMING, charge, has_room
-from k8slab.kernels.company import AWAY, CONFLICTING, GAINS, HARD, TAKEN, WANTED
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.node_autoscaling.node_claims import MANY, MOVING, PENDING, STUCK, UPCOMING, charge, has_room
+from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, GAINS, HARD, TAKEN, WANTED
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -46,7 +46,7 @@ class Wishes(NamedTuple):
 class Hosts(NamedTuple):
     """Where pods may be counted.
 
-    of_node : int64[M]     the host of each of kernels.claims' nodes
+    of_node : int64[M]     the host of each of kernels.node_autoscaling.node_claims' nodes
     empty   : int64[D]     one of each domain that stays empty      new : int64[D]  one that the new node is
     domain  : int64[G]     of each option
     ranked  : int64[G]     options, the cheapest first
@@ -237,7 +237,7 @@ def _undo(queue, launched, pods, nodes, wishes, hosts, relations, counts, target
 @kernel
 def schedule_in_company(queue, closed, pods, nodes, options, wishes, hosts, relations, counts, target, left):
     """Each pod to the first node that suits it, else to the one new node. Gives 0 or 1 new nodes, or STUCK, MANY,
-    UPCOMING as `kernels.claims.schedule` does with strict=True and most=1.
+    UPCOMING as `kernels.node_autoscaling.node_claims.schedule` does with strict=True and most=1.
 
     Who finds no place gives up one preference after another. Who finds none then is tried again after all others, with
     all that it prefers.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 
 
 @kernel
@@ -39,7 +39,7 @@ def pack_new(group_class, group_count, request, allowed, room, most, placed, tak
     placed      : int64[G]     filled: how many pods of each group found room
     taken       : int64[R]     filled: what they request together
 
-    domain.cluster_autoscaler.estimator's rule: a group's pods on the nodes that were added, in order,
+    domain.node_autoscaling.cluster_autoscaler.estimator's rule: a group's pods on the nodes that were added, in order,
     up to the first that fits nowhere; the rest on one new node after another. A node that got none
     stays, and no other is added while it is the last.
     """

@@ -1,4 +1,4 @@
-"""Which nodes cluster-autoscaler tries to do without: domain.cluster_autoscaler.scale_down.eligibility over columns.
+"""Which nodes cluster-autoscaler tries to do without: domain.node_autoscaling.cluster_autoscaler.scale_down.eligibility over columns.
 
 N nodes, R resources, G groups.
 """
@@ -10,8 +10,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels.cluster_snapshot import ABSENT, UNREADY, charge
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, UNREADY, charge
 
 Ints = npt.NDArray[np.int64]
 
@@ -34,7 +34,7 @@ class Eligibility(NamedTuple):
 
 
 class Nodes(NamedTuple):
-    """condition : int8[>= N], see kernels.cluster_snapshot; group : int32[N], -1 for none; allocatable, free :
+    """condition : int8[>= N], see kernels.node_autoscaling.cluster_snapshot; group : int32[N], -1 for none; allocatable, free :
     int64[>= N, R]"""
 
     condition: npt.NDArray[np.int8]

@@ -1,11 +1,11 @@
-"""All HorizontalPodAutoscalers of a sync in one pass: k8slab.domain.autoscaling over columns."""
+"""All HorizontalPodAutoscalers of a sync in one pass: k8slab.domain.pod_autoscaling.horizontal over columns."""
 
 from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel, inlined_kernel
-from k8slab.kernels.horizontal_columns import (
+from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel
+from k8slab.kernels.pod_autoscaling.horizontal_columns import (
     ABLE,
     ACTIVE,
     AMBIGUOUS,
@@ -54,7 +54,7 @@ from k8slab.kernels.horizontal_columns import (
     Sources,
     Verdict,
 )
-from k8slab.kernels.pod_usage import share_loads, use_of_pods, when_sampled
+from k8slab.kernels.pod_autoscaling.pod_usage import share_loads, use_of_pods, when_sampled
 
 
 @borrowing_kernel
@@ -114,9 +114,9 @@ def keep(now_ns, metrics, sources, counts):
 
 @inlined_kernel
 def decide_all(now_ns, rules, metrics, counts, memory, verdict):
-    """One pass of all autoscalers: domain.autoscaling.horizontal.decide for each. Fills `verdict`, writes `memory`.
+    """One pass of all autoscalers: domain.pod_autoscaling.horizontal.reconcile.decide for each. Fills `verdict`, writes `memory`.
 
-    The arguments are NamedTuples of kernels.horizontal_columns; `counts` is what `count_pods` filled.
+    The arguments are NamedTuples of kernels.pod_autoscaling.horizontal_columns; `counts` is what `count_pods` filled.
     """
     for h in range(rules.least.shape[0]):
         spec = rules.spec[h]

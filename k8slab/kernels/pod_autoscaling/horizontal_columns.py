@@ -91,7 +91,7 @@ class Counts(NamedTuple):
 
 
 class Sources(NamedTuple):
-    """What the pods' use of resources is known by, without a look at each: see kernels.pod_usage.
+    """What the pods' use of resources is known by, without a look at each: see kernels.pod_autoscaling.pod_usage.
 
     owner   : int64[H]        the workload of each autoscaler
     resource : int64[C]       those that are looked at, by their column of Pods.request

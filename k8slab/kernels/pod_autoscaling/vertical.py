@@ -1,4 +1,4 @@
-"""Decaying histograms of many workloads at once: domain.vertical.histogram over columns, bit for bit.
+"""Decaying histograms of many workloads at once: domain.pod_autoscaling.vertical.histogram over columns, bit for bit.
 
 W workloads, B exponential buckets: bucket n starts at first * (ratio^n - 1) / (ratio - 1). A sample's
 weight doubles with each half-life that it is younger.
@@ -10,7 +10,7 @@ import math
 
 import numpy as np
 
-from k8slab.kernels._jit import kernel
+from k8slab.kernels._numba.jit import kernel
 
 NO_TIME = np.int64(2**63 - 1)
 # A weight is 2 to this many half-lives at the most, before a workload's reference time is moved.

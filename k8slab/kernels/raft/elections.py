@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
-from k8slab.kernels.dice import uniform
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.raft.rng import uniform
 
 Array = Any
 

@@ -1,6 +1,6 @@
 """Living through the comings, waits and goings of pods: who is tried when, on a table of nodes' points.
 
-N nodes, C classes, as in kernels.churn; columns as in kernels.course_columns.
+N nodes, C classes, as in kernels.scheduling.score_index; columns as in kernels.runtime.fast_forward_columns.
 """
 
 from __future__ import annotations
@@ -9,10 +9,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
-from k8slab.kernels.churn import Board, best_node, charge, draw_for, points_of, rescore_one, scratch_for
-from k8slab.kernels.cluster_snapshot import has_room
-from k8slab.kernels.course_columns import (
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.node_autoscaling.cluster_snapshot import has_room
+from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
     ENDED,
@@ -28,7 +27,16 @@ from k8slab.kernels.course_columns import (
     Told,
     Upcoming,
 )
-from k8slab.kernels.timers import pop, rise
+from k8slab.kernels.runtime.timers import pop, rise
+from k8slab.kernels.scheduling.score_index import (
+    Board,
+    best_node,
+    charge,
+    draw_for,
+    points_of,
+    rescore_one,
+    scratch_for,
+)
 
 MAX = np.int64(2**63 - 1)
 # The counters of Desk.counts: rows told, ends and arrivals that are past, timers, nodes freed in this instant, pods

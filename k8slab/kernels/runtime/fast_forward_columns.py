@@ -66,7 +66,7 @@ NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bo
 
 
 class Rules(NamedTuple):
-    """How those that were refused wait: application.scheduling_controller.
+    """How those that were refused wait: application.scheduling.controller.
 
     spans_ns : int64[S]  the back-off after the k-th refusal, the last for all later ones
     window_ns : back-offs that end in the same window are over together

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel
+from k8slab.kernels._numba.jit import borrowing_kernel
 
 GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 FIRST, SECOND = np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from k8slab.kernels._jit import borrowing_kernel
+from k8slab.kernels._numba.jit import borrowing_kernel
 
 NEVER = 2**63 - 1
 

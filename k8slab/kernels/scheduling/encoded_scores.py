@@ -18,9 +18,9 @@ from numba import types
 from numba.core import cgutils
 from numba.extending import intrinsic
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels._vectors import Rows, Vector, splat
-from k8slab.kernels.lanes import FANOUT, LANES
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.vectors import Rows, Vector, splat
+from k8slab.kernels.scheduling.lanes import FANOUT, LANES
 
 _ABREAST = 8
 _PERCENT_BITS = 24

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels.scores import Floats
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.scheduling.scores import Floats
 
 
 class Pair(NamedTuple):

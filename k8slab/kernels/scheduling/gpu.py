@@ -27,7 +27,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel as kernel
+from k8slab.kernels._numba.jit import borrowing_kernel as kernel
 
 Ints = npt.NDArray[np.int64]
 

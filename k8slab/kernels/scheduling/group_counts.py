@@ -1,4 +1,4 @@
-"""Counting pods by topology domain, and marking the nodes where that breaks a group up; see kernels.forest."""
+"""Counting pods by topology domain, and marking the nodes where that breaks a group up; see kernels.scheduling.group_forest."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels.company import AWAY, GAINS
-from k8slab.kernels.forest import GROUP, LEAF, VALUE, Ints, Ints32, Scores, raise_class, raise_row
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints, Ints32, Scores, raise_class, raise_row
+from k8slab.kernels.scheduling.inter_pod import AWAY, GAINS
 
 # Columns of Marks.kins, entries, cells, counters and classes.
 START, LISTED, CELLS, SCORES, AMOUNTS, READS, CLASSES = range(7)

@@ -22,11 +22,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels.company import CONFLICTING
-from k8slab.kernels.pair import Pair, score_by_pair
-from k8slab.kernels.scan import ALLOWED_ROW, BONUS_ROW, HELD, PORTS_KEY, REQUEST, SCORED
-from k8slab.kernels.scores import Asked, score_pairs
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
+from k8slab.kernels.scheduling.inter_pod import CONFLICTING
+from k8slab.kernels.scheduling.scan import ALLOWED_ROW, BONUS_ROW, HELD, PORTS_KEY, REQUEST, SCORED
+from k8slab.kernels.scheduling.scores import Asked, score_pairs
 
 FANOUT = 8
 # Columns of Forest.shape and place, rows of Scratch.amounts, columns, values, candidates and scores.
@@ -101,7 +101,7 @@ class Scratch(NamedTuple):
     amounts : float64[4, R, S]  CAN, USED, HELD_USED, NONZERO_USED, as Asked
     columns : float64[3, S]     PART, TOTAL, ROOM; points : int32[S]
     values  : [2, C] as Forest.best  VALUE: a node's scores, MOST; ties : int32[C]
-    candidates, scores : int64[6, M], float64[2, M]  see kernels.candidates
+    candidates, scores : int64[6, M], float64[2, M]  see kernels.scheduling.group_placement
     seen    : bool[.]  all False
     """
 

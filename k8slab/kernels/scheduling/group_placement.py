@@ -1,4 +1,4 @@
-"""Placing pods whose scores compare nodes, by looking at groups of nodes and at few nodes; see kernels.forest.
+"""Placing pods whose scores compare nodes, by looking at groups of nodes and at few nodes; see kernels.scheduling.group_forest.
 
 A candidate is a group, standing for its unmarked nodes that fit, or a cell of the pod's kin. Filters
 and scores are those of the scan, over candidates in place of nodes: within one, all that normalising
@@ -11,29 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._jit import borrowing_kernel
+from k8slab.kernels._numba.jit import borrowing_kernel
 from k8slab.kernels.choice import draw01
-from k8slab.kernels.company import AWAY, HARD, LIKED, SOFT, TAKEN, WANTED
-from k8slab.kernels.forest import (
-    BASE,
-    COUNT,
-    LEAF,
-    OF_CELL,
-    OF_GROUP,
-    RAW,
-    SCORE,
-    SLOT,
-    VALUE,
-    WHO,
-    Ints,
-    descend,
-    fill_above,
-    root_of,
-    score_row,
-    ties_below,
-    ties_of,
-)
-from k8slab.kernels.marks import (
+from k8slab.kernels.scheduling.group_counts import (
     ALIKE,
     AMOUNTS,
     CELL,
@@ -53,7 +33,27 @@ from k8slab.kernels.marks import (
     mark_domain,
     renew,
 )
-from k8slab.kernels.scan import (
+from k8slab.kernels.scheduling.group_forest import (
+    BASE,
+    COUNT,
+    LEAF,
+    OF_CELL,
+    OF_GROUP,
+    RAW,
+    SCORE,
+    SLOT,
+    VALUE,
+    WHO,
+    Ints,
+    descend,
+    fill_above,
+    root_of,
+    score_row,
+    ties_below,
+    ties_of,
+)
+from k8slab.kernels.scheduling.inter_pod import AWAY, HARD, LIKED, SOFT, TAKEN, WANTED
+from k8slab.kernels.scheduling.scan import (
     HELD,
     KIN_KEY,
     NEIGHBOURS,

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import kernel
-from k8slab.kernels.scores import Floats, Ints, Mask
+from k8slab.kernels._numba.jit import kernel
+from k8slab.kernels.scheduling.scores import Floats, Ints, Mask
 
 # Rows of Relations.start.
 HARD, SOFT, AWAY, WANTED, LIKED, GAINS, CONFLICTING, TAKEN = 0, 1, 2, 3, 4, 5, 6, 7
@@ -19,7 +19,7 @@ TABLES = 8
 
 
 class Relations(NamedTuple):
-    """What pods ask of other pods, by the counters of Load.amounts; policies.scan makes it.
+    """What pods ask of other pods, by the counters of Load.amounts; policies.engine.scan makes it.
 
     layout  : int32[L, N]  1 + each node's domain, 0 for none
     counter : int64[T, 3]  its layout, first slot, number of domains

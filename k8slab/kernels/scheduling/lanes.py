@@ -14,7 +14,7 @@ from llvmlite import ir
 from numba import types
 from numba.extending import intrinsic
 
-from k8slab.kernels._vectors import Rows, splat
+from k8slab.kernels._numba.vectors import Rows, splat
 
 _INT32 = ir.IntType(32)
 FANOUT = 8

@@ -18,9 +18,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel as kernel
-from k8slab.kernels._jit import inlined_kernel
-from k8slab.kernels.gpu_fit import allocate, request_limit
+from k8slab.kernels._numba.jit import borrowing_kernel as kernel
+from k8slab.kernels._numba.jit import inlined_kernel
+from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
 
 Ints = npt.NDArray[np.int64]
 Codes = npt.NDArray[np.int32]
@@ -88,7 +88,7 @@ class DeviceSearch(NamedTuple):
 
     want      : the preemptor's request, in device units
     free      : int64[N, D]
-    size      : int64[N]     see kernels.gpu_fit.Gpus
+    size      : int64[N]     see kernels.scheduling.gpu_fit.Gpus
     held      : int64[G, D]  the units that each guest holds
     nominated : int64[K, 2]  node and request of the nominated pods that the preemptor must leave devices for
     scratch   : int64[3, D]  the first row holds the free units during a dry run

@@ -1,6 +1,6 @@
 """Placing pods by kube-scheduler's sampling: a search ends as soon as enough nodes will do, and these alone are scored.
 
-A node that no search comes to costs nothing. S nodes were found for a pod; all else as in kernels.scan.
+A node that no search comes to costs nothing. S nodes were found for a pod; all else as in kernels.scheduling.scan.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
 from k8slab.kernels.choice import draw01
-from k8slab.kernels.company import (
+from k8slab.kernels.scheduling.gpu_fit import charge_gpus, gpus_fit
+from k8slab.kernels.scheduling.inter_pod import (
     AWAY,
     CONFLICTING,
     HARD,
@@ -23,8 +24,7 @@ from k8slab.kernels.company import (
     score_company,
     score_spread,
 )
-from k8slab.kernels.gpu_fit import charge_gpus, gpus_fit
-from k8slab.kernels.scan import (
+from k8slab.kernels.scheduling.scan import (
     ALLOWED_ROW,
     BONUS_ROW,
     HELD,
@@ -42,7 +42,7 @@ from k8slab.kernels.scan import (
     score_share,
     see_off,
 )
-from k8slab.kernels.scores import Asked, Floats, Ints, Mask, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, Floats, Ints, Mask, score_pairs
 
 _FEWEST, _MOST = -(2**62), 2**62
 
@@ -93,7 +93,7 @@ def place_by_sample(
 ):
     """Place pods one after another on the best of the first nodes that will do; gives the index of the next pod.
 
-    sample : Sample, of which `next` and `starts` are kept up to date. All else is as in kernels.scan.place_by_scan.
+    sample : Sample, of which `next` and `starts` are kept up to date. All else is as in kernels.scheduling.scan.place_by_scan.
     """
     is_random, seed, pod_row = draws
     room = _made(allocatable, relations, sample)

@@ -10,13 +10,13 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
 from k8slab.kernels.choice import draw01
-from k8slab.kernels.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
-from k8slab.kernels.lanes import FANOUT, LANES, raise_lanes
-from k8slab.kernels.pair import Pair, score_by_pair
-from k8slab.kernels.scan import HELD, NONZERO, REQUEST, SCORED
-from k8slab.kernels.scores import Asked, Floats, Scoring, score_pairs
+from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
+from k8slab.kernels.scheduling.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
+from k8slab.kernels.scheduling.lanes import FANOUT, LANES, raise_lanes
+from k8slab.kernels.scheduling.scan import HELD, NONZERO, REQUEST, SCORED
+from k8slab.kernels.scheduling.scores import Asked, Floats, Scoring, score_pairs
 
 
 class Board(NamedTuple):
@@ -29,7 +29,7 @@ class Board(NamedTuple):
     levels      : int64[L + 1]      the first row of each level, whole eights; the last has few
     allocatable, requested : float64[N, R]  a node's resources side by side
     nonzero     : float64[N, R]     what counts as requested for the score of use; float64[0, R] where that is the same
-    amount      : float64[4, R, C]  as kernels.scan.Classes.amount
+    amount      : float64[4, R, C]  as kernels.scheduling.scan.Classes.amount
     allowed     : bool[N, C]        may a class use a node, as far as both are described
     bonus       : float64[N]        a score that depends on the node alone
     liked       : int32[N, C]       one that hangs on the class, too, not below -bonus; int32[0, C] for none

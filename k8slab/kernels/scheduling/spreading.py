@@ -1,6 +1,6 @@
 """Placing pods that ask to be spread softly: for each, all feasible nodes of a table are compared.
 
-The score is that of policies.plugins.PodTopologySpread, added to the points of a Board; see kernels.churn.
+The score is that of policies.plugins.PodTopologySpread, added to the points of a Board; see kernels.scheduling.score_index.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, kernel
-from k8slab.kernels.churn import (
+from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.scheduling.gpu_fit import charge_gpus
+from k8slab.kernels.scheduling.score_index import (
     best_node,
     charge,
     draw_for,
@@ -22,8 +23,7 @@ from k8slab.kernels.churn import (
     scratch_for,
     shut_promised,
 )
-from k8slab.kernels.gpu_fit import charge_gpus
-from k8slab.kernels.scores import Floats, Ints
+from k8slab.kernels.scheduling.scores import Floats, Ints
 
 
 class Spreads(NamedTuple):

@@ -10,11 +10,13 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._jit import borrowing_kernel, inlined_kernel, kernel
-from k8slab.kernels.blocks import best_in_blocks, fill_blocks, move_node
+from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
 from k8slab.kernels.choice import draw01
-from k8slab.kernels.gpu_fit import Gpus, charge_gpus
-from k8slab.kernels.lanes import (
+from k8slab.kernels.scheduling.blocks import best_in_blocks, fill_blocks, move_node
+from k8slab.kernels.scheduling.encoded_scores import Points, are_whole, score_whole
+from k8slab.kernels.scheduling.fused_score import score_by_pair
+from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus
+from k8slab.kernels.scheduling.lanes import (
     FANOUT,
     LANES,
     OPEN,
@@ -27,9 +29,7 @@ from k8slab.kernels.lanes import (
     pick_tied,
     raise_lanes,
 )
-from k8slab.kernels.pair import score_by_pair
-from k8slab.kernels.points import Points, are_whole, score_whole
-from k8slab.kernels.scores import Asked, Floats, Ints, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, Floats, Ints, score_pairs
 
 
 class Tree(NamedTuple):

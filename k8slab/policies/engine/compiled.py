@@ -23,13 +23,13 @@ from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.user import UserFilter, UserScore
 
 if TYPE_CHECKING:
-    from k8slab.kernels.pair import Pair
-    from k8slab.kernels.scores import Scoring
+    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.scores import Scoring
 
 _EXACT: Final = 2**53
 _BATCH_SECONDS: Final = 0.1
 
-# Positions of the scores in kernels.scores.Scoring.
+# Positions of the scores in kernels.scheduling.scores.Scoring.
 KERNEL_OF: Final[dict[type, int]] = {
     plugins.LeastAllocated: 0,
     plugins.MostAllocated: 1,
@@ -64,7 +64,7 @@ def is_static(item: Any) -> bool:
 
 
 def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) -> bool:
-    """Return whether `kernels.gpu_fit` implements this filter of a policy for the snapshot's nodes and pods."""
+    """Return whether `kernels.scheduling.gpu_fit` implements this filter of a policy for the snapshot's nodes and pods."""
     if SLICING_LABEL in snapshot.nodes.labels:
         return False
     if type(item) is plugins.GpuDevices and item.choice == "fullest":
@@ -90,7 +90,7 @@ def active_scores(policy: Policy, snapshot: Snapshot) -> list[tuple[Score, float
 
 @dataclass(frozen=True, eq=False)
 class Problem:
-    """What both compiled paths need; see kernels.scores for shapes and meanings.
+    """What both compiled paths need; see kernels.scheduling.scores for shapes and meanings.
 
     pod_class : int32[P]
     first     : int64[C]  a pod of each class
@@ -280,8 +280,8 @@ def users_scores(policy: Policy, snapshot: Snapshot) -> Floats | None:
 
 
 def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocatable: Floats) -> Scoring:
-    from k8slab.kernels import scores as kernels
-    from k8slab.kernels.scan import NORMALIZED as NORMALIZING
+    from k8slab.kernels.scheduling import scores as kernels
+    from k8slab.kernels.scheduling.scan import NORMALIZED as NORMALIZING
 
     weights, normalized = np.zeros(kernels.PLUGINS), np.zeros(NORMALIZING)
     resource_weights = np.zeros((kernels.PLUGINS, len(schema)))
@@ -311,8 +311,8 @@ def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocata
 
 def pair_of(problem: Problem) -> Pair | None:
     """The scores as a sum over two resources; None where they are another, or the amounts are too large."""
-    from k8slab.kernels import scores as kernels
-    from k8slab.kernels.pair import Pair
+    from k8slab.kernels.scheduling import scores as kernels
+    from k8slab.kernels.scheduling.fused_score import Pair
 
     scoring, of_use = problem.scoring, (kernels.LEAST_ALLOCATED, kernels.MOST_ALLOCATED)
     weight = scoring.plugin_weight

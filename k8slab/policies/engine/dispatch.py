@@ -19,8 +19,7 @@ from typing import Final, get_args
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.policies import plugins
-from k8slab.policies.by_devices import place_by_devices
-from k8slab.policies.compiled import (
+from k8slab.policies.engine.compiled import (
     KERNEL_OF,
     NORMALIZED,
     OF_OTHER_PODS,
@@ -30,13 +29,14 @@ from k8slab.policies.compiled import (
     is_idle,
     is_static,
 )
-from k8slab.policies.groups import Groups
+from k8slab.policies.engine.gpu import place_by_devices
+from k8slab.policies.engine.groups import Groups
+from k8slab.policies.engine.preemption import may_preempt, most_dry_runs
+from k8slab.policies.engine.routed_scan import RoutedScan
+from k8slab.policies.engine.stepwise import Run, place_stepwise
+from k8slab.policies.engine.tree import place_by_tree, tree_is_faster
 from k8slab.policies.policy import Decisions, Path, Policy, Ties
-from k8slab.policies.preempting import may_preempt, most_dry_runs
-from k8slab.policies.routed_scan import RoutedScan
-from k8slab.policies.run import Run, place_stepwise
 from k8slab.policies.snapshot import Snapshot
-from k8slab.policies.tree import place_by_tree, tree_is_faster
 from k8slab.policies.user import UserScore
 
 # Up to here numpy answers sooner than numba has loaded.

@@ -9,8 +9,8 @@ import numpy as np
 
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.policies import plugins
+from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.policy import Decisions
-from k8slab.policies.run import Run
 
 _PLAIN: Final = (
     plugins.NodeUnschedulable,
@@ -30,7 +30,7 @@ def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | Non
     """Place all pods as `place_stepwise` does; None, with nothing changed, where this can't."""
     if not _can(run):
         return None
-    from k8slab.kernels import gpu
+    from k8slab.kernels.scheduling import gpu
 
     snapshot, table = run.snapshot, run.snapshot.devices
     columns, pods = snapshot.nodes, snapshot.pods

@@ -1,4 +1,4 @@
-"""Which nodes are alike for all that compares nodes, and which pods set single nodes apart; see kernels.forest."""
+"""Which nodes are alike for all that compares nodes, and which pods set single nodes apart; see kernels.scheduling.group_forest."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.policies.compiled import grouped
+from k8slab.policies.engine.compiled import grouped
 from k8slab.policies.plugins import Mask
 
 if TYPE_CHECKING:
-    from k8slab.kernels.company import Relations
-    from k8slab.kernels.scan import Load, Sites
+    from k8slab.kernels.scheduling.inter_pod import Relations
+    from k8slab.kernels.scheduling.scan import Load, Sites
 
 Ints32 = npt.NDArray[np.int32]
 # A topology key makes groups of nodes while these are no more than this part of the nodes.
@@ -30,7 +30,7 @@ class Grouping:
     group, leaf : int64[N]  each node's group, and its place among the leaves
     size, first : int64[G]  nodes of a group, and its first leaf
     leaves      : how many leaves there are, those included that fill families up
-    The others are as in kernels.marks.Marks.
+    The others are as in kernels.scheduling.group_counts.Marks.
     """
 
     group: Ints
@@ -78,7 +78,7 @@ class Grouping:
 
     def levels(self) -> tuple[Ints, Ints]:
         """int64[G, levels] the first row of each level of each group's tree, int64[G] how many levels it has."""
-        from k8slab.kernels.forest import FANOUT
+        from k8slab.kernels.scheduling.group_forest import FANOUT
 
         offset, levels = [self.first], np.ones_like(self.size)
         rows, free = self.size, self.leaves
@@ -110,7 +110,7 @@ def rows_of(relations: Relations, table: int) -> Ints:
 
 def _reads(relations: Relations, kins: int) -> Ints:
     """int64[., 4]: kin, counter and layout of all that kins look at, and the row of Relations.rows that says so."""
-    from k8slab.kernels.company import AWAY, HARD, LIKED, SOFT, WANTED
+    from k8slab.kernels.scheduling.inter_pod import AWAY, HARD, LIKED, SOFT, WANTED
 
     found = [np.zeros((0, 4), dtype=np.int64)]
     for table in (HARD, SOFT, AWAY, WANTED, LIKED):
@@ -129,7 +129,7 @@ def _groups(relations: Relations, reads: Ints, sites: Sites) -> tuple[Mask, Ints
     What a spread score counts domains by must be part; other layouts are, the coarsest first, while
     there are few groups.
     """
-    from k8slab.kernels.company import SOFT
+    from k8slab.kernels.scheduling.inter_pod import SOFT
 
     soft, layout = rows_of(relations, SOFT), relations.layout
     nodes = layout.shape[1] if len(layout) else sites.allowed.shape[1]
@@ -157,7 +157,7 @@ def _refined(group: Ints, columns: list[npt.NDArray[Any]]) -> Ints:
 
 
 def _leaves(group: Ints) -> dict[str, Any]:
-    from k8slab.kernels.forest import FANOUT
+    from k8slab.kernels.scheduling.group_forest import FANOUT
 
     size = np.bincount(group)
     padded = np.where(size > 1, -(-size // FANOUT) * FANOUT, size)
@@ -173,7 +173,7 @@ def _leaves(group: Ints) -> dict[str, Any]:
 
 def _lists(reads: Ints, relations: Relations, load: Load, pods_of_kin: Ints) -> Ints:
     """int64[K + 1]: where each kin's list begins, with room for all nodes that pods may ever set apart."""
-    from k8slab.kernels.company import GAINS
+    from k8slab.kernels.scheduling.inter_pod import GAINS
 
     gains, kins = rows_of(relations, GAINS), len(pods_of_kin)
     gaining = np.repeat(np.arange(kins), np.diff(relations.start[GAINS])[:kins])

@@ -1,6 +1,6 @@
 """The groups: rules that compare nodes, at the cost of a few groups of alike nodes and of the nodes that stand apart.
 
-What they are is told in kernels.forest. Here they are made: which layouts make groups, which pods a
+What they are is told in kernels.scheduling.group_forest. Here they are made: which layouts make groups, which pods a
 kin looks at host by host, how much room all that takes, and whether it is worth while.
 """
 
@@ -13,18 +13,18 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.policies import tree
-from k8slab.policies.compiled import Problem, grouped, in_batches, pair_of
-from k8slab.policies.grouping import Grouping, rows_of
+from k8slab.policies.engine import tree
+from k8slab.policies.engine.compiled import Problem, grouped, in_batches, pair_of
+from k8slab.policies.engine.grouping import Grouping, rows_of
+from k8slab.policies.engine.scan import Scan
+from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.policy import Decisions
-from k8slab.policies.run import Run
-from k8slab.policies.scan import Scan
 
 if TYPE_CHECKING:
-    from k8slab.kernels.candidates import News
-    from k8slab.kernels.forest import Forest, Rows, Scratch
-    from k8slab.kernels.marks import Marks
-    from k8slab.kernels.pair import Pair
+    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.group_counts import Marks
+    from k8slab.kernels.scheduling.group_forest import Forest, Rows, Scratch
+    from k8slab.kernels.scheduling.group_placement import News
 
 # Nanoseconds, measured: what the scan spends on a node; what this path spends on a pod, for each class's
 # score, for each group and each listed node; and once on each score that it fills in at the start.
@@ -70,7 +70,7 @@ class Groups(Scan):
         return self._plan
 
     def _pods_of_kin(self) -> Ints:
-        from k8slab.kernels.scan import KIN_KEY
+        from k8slab.kernels.scheduling.scan import KIN_KEY
 
         kin = self._classes.key[KIN_KEY]
         return np.bincount(kin[self._problem.pod_class], minlength=int(kin.max(initial=0)) + 1)
@@ -100,7 +100,7 @@ class Groups(Scan):
     def _advance(self, start: int, stop: int) -> int:
         if not self._grouped:
             return super()._advance(start, stop)
-        from k8slab.kernels import candidates
+        from k8slab.kernels.scheduling import group_placement as candidates
 
         news, self._news = self._news, _news(False, np.zeros(0, dtype=np.int64))
         return int(
@@ -143,7 +143,7 @@ class Groups(Scan):
     # -- the kernel's arrays ------------------------------------------------------------
 
     def _empty_forest(self, plan: Grouping) -> Forest:
-        from k8slab.kernels.forest import FANOUT, Forest
+        from k8slab.kernels.scheduling.group_forest import FANOUT, Forest
 
         classes, offset, levels = self._problem.classes, *plan.levels()
         leaves, rows = plan.leaves, int(offset.max()) + 1
@@ -164,9 +164,9 @@ class Groups(Scan):
         )
 
     def _no_marks(self, plan: Grouping) -> Marks:
-        from k8slab.kernels.company import HARD
-        from k8slab.kernels.marks import Marks
-        from k8slab.kernels.scan import KIN_KEY
+        from k8slab.kernels.scheduling.group_counts import Marks
+        from k8slab.kernels.scheduling.inter_pod import HARD
+        from k8slab.kernels.scheduling.scan import KIN_KEY
 
         kin, counters, entries = self._classes.key[KIN_KEY], len(self._load.totals), int(plan.start[-1])
         room = np.diff(plan.start)
@@ -197,9 +197,9 @@ class Groups(Scan):
         )
 
     def _what_rows_take(self) -> Rows:
-        from k8slab.kernels.company import CONFLICTING
-        from k8slab.kernels.forest import Rows
-        from k8slab.kernels.scan import PORTS_KEY
+        from k8slab.kernels.scheduling.group_forest import Rows
+        from k8slab.kernels.scheduling.inter_pod import CONFLICTING
+        from k8slab.kernels.scheduling.scan import PORTS_KEY
 
         classes, start = self._classes, self._relations.start
         amounts = classes.amount.reshape(-1, self._problem.classes).T
@@ -219,7 +219,7 @@ class Groups(Scan):
         )
 
     def _room(self, plan: Grouping) -> Scratch:
-        from k8slab.kernels.forest import Scratch
+        from k8slab.kernels.scheduling.group_forest import Scratch
 
         resources, shapes = self._rows.amount.shape[1:]
         candidates = len(plan.size) + int(np.diff(plan.start).max(initial=0))
@@ -236,7 +236,7 @@ class Groups(Scan):
 
 
 def _parts(pair: Pair | None, adjusted: bool) -> npt.NDArray[np.float64]:
-    """float64[1 or 2, 4]: see kernels.forest.Rows."""
+    """float64[1 or 2, 4]: see kernels.scheduling.group_forest.Rows."""
     if pair is None:
         return np.zeros((1, 4))
     of_use, *of_resources, of_balance = pair.weight.tolist()
@@ -246,7 +246,7 @@ def _parts(pair: Pair | None, adjusted: bool) -> npt.NDArray[np.float64]:
 
 
 def _news(whole: bool, nodes: Ints, like: Ints | None = None, slots: Ints | None = None) -> News:
-    from k8slab.kernels.candidates import News
+    from k8slab.kernels.scheduling.group_placement import News
 
     slots = np.zeros((0, 2), dtype=np.int64) if slots is None else slots
     return News(whole, nodes, nodes if like is None else like, slots)

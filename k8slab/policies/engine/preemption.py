@@ -17,20 +17,20 @@ import numpy.typing as npt
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import Ints, PlacedPods, PodColumns, to_read
 from k8slab.domain.devices import default_allocation, request_limits
-from k8slab.domain.moving import TOLD_OF_PODS
+from k8slab.domain.node_autoscaling.disruption_labels import TOLD_OF_PODS
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies import plugins
-from k8slab.policies.compiled import OF_OTHER_PODS, STATIC_FILTERS, Problem, allowed_nodes
+from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS, Problem, allowed_nodes
+from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Mask
 from k8slab.policies.policy import Eviction, Policy, draw01
 from k8slab.policies.preemption import DefaultPreemption
-from k8slab.policies.run import Run
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.preemption import DeviceSearch, Guests, Known, Nodes, Work
+    from k8slab.kernels.scheduling.preemption import DeviceSearch, Guests, Known, Nodes, Work
 
 # How much is kept at most of what searches found; the oldest go first.
 KNOWN_BYTES: Final = int(os.environ.get("K8SLAB_PREEMPTION_BYTES", 2**27))
@@ -83,7 +83,7 @@ class Preemptions:
     """
 
     def __init__(self, run: Run, problem: Problem, alone: Callable[[int], bool] = lambda pod: True) -> None:
-        from k8slab.kernels import preemption
+        from k8slab.kernels.scheduling import preemption
 
         self._run = run
         self._pods = run.snapshot.pods
@@ -141,7 +141,7 @@ class Preemptions:
 
     def _search(self, pod: int, searches: Searches) -> bool:
         """Let the kernel decide, and note who had to go."""
-        from k8slab.kernels import preemption
+        from k8slab.kernels.scheduling import preemption
 
         run, priority = self._run, int(self._pods.priority[pod])
         draw = draw01(run.seed, int(self._pods.rows[pod])) if run.ties == "random" else 0.0
@@ -184,7 +184,7 @@ class Preemptions:
 
     def _ask_run(self, pod: int) -> bool:
         """Let numpy decide, and take in what it did."""
-        from k8slab.kernels import preemption
+        from k8slab.kernels.scheduling import preemption
 
         run, before, already = self._run, self._before, len(self._run.evictions)
         preemption.arrive(before, (self._seen, pod), run.chosen, self._nodes, self._guests)
@@ -206,7 +206,7 @@ class Searches:
     Nodes are described as they were at the beginning.
 
     checked : bool[R]  the resources that must be free
-    limit   : when a search may stop, see kernels.preemption.find_victims
+    limit   : when a search may stop, see kernels.scheduling.preemption.find_victims
     """
 
     def __init__(self, policy: Policy, schema: ResourceSchema, nodes: int) -> None:
@@ -230,7 +230,7 @@ class Searches:
 
     def _arrays(self) -> tuple[Codes32, Codes32, Ints]:
         """Room for what a search finds: that of the oldest one, once memory is full."""
-        from k8slab.kernels.preemption import COSTS
+        from k8slab.kernels.scheduling.preemption import COSTS
 
         if len(self._found) >= self._most:
             oldest = self._found.pop(next(iter(self._found)))
@@ -239,7 +239,7 @@ class Searches:
         return np.empty(nodes, np.int32), np.empty(nodes, np.int32), np.empty((nodes, COSTS), np.int64)
 
     def _nothing_found(self, snapshot: Snapshot, pod: int, arrays: tuple[Codes32, Codes32, Ints]) -> Known:
-        from k8slab.kernels.preemption import Known, potential_nodes
+        from k8slab.kernels.scheduling.preemption import Known, potential_nodes
 
         potential, version, costs = arrays
         allowed = allowed_nodes(self._policy, snapshot, pod)
@@ -254,7 +254,7 @@ class Searches:
 
 def empty_nodes(allocatable: Ints, requested: Ints) -> Nodes:
     """The nodes of these amounts, int64[R, N], without guests."""
-    from k8slab.kernels.preemption import NOBODY, Nodes
+    from k8slab.kernels.scheduling.preemption import NOBODY, Nodes
 
     count = requested.shape[1]
     return Nodes(
@@ -268,8 +268,8 @@ def empty_nodes(allocatable: Ints, requested: Ints) -> Nodes:
 
 
 def device_search(want: int, free: Ints, size: Ints, held: Ints, nominated: npt.ArrayLike = ()) -> DeviceSearch:
-    """Return the GPU arguments of a victim search; see `kernels.preemption.DeviceSearch`."""
-    from k8slab.kernels.preemption import DeviceSearch
+    """Return the GPU arguments of a victim search; see `kernels.scheduling.preemption.DeviceSearch`."""
+    from k8slab.kernels.scheduling.preemption import DeviceSearch
 
     pairs = np.array(nominated, dtype=np.int64).reshape(-1, 2)
     return DeviceSearch(want, free, size, held, pairs, np.empty((3, free.shape[1]), dtype=np.int64))
@@ -284,7 +284,7 @@ def _by_importance(placed: PlacedPods) -> Ints:
 
 def _guests(run: Run, bound: Ints) -> Guests:
     """The pods that ran before, in this order, then those to schedule."""
-    from k8slab.kernels.preemption import HELD, NEXT, PRIORITY, STARTED, Guests
+    from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, Guests
 
     crowds = ((run.snapshot.bound, bound), (run.snapshot.incoming, np.arange(len(run.snapshot.pods))))
     rows = np.empty((sum(len(which) for _, which in crowds), HELD + len(run.snapshot.nodes.schema)), dtype=np.int64)
@@ -299,7 +299,7 @@ def _guests(run: Run, bound: Ints) -> Guests:
 
 def work_for(amounts: tuple[int, ...], guests: int, budgets: Sequence[DisruptionBudget]) -> Work:
     """Scratch for searches among so many guests. amounts : (R, N)"""
-    from k8slab.kernels.preemption import Work
+    from k8slab.kernels.scheduling.preemption import Work
 
     resources, nodes = amounts
     allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)

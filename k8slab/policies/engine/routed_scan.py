@@ -13,9 +13,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from k8slab.policies.compiled import Problem
-from k8slab.policies.run import Run
-from k8slab.policies.scan import Scan
+from k8slab.policies.engine.compiled import Problem
+from k8slab.policies.engine.scan import Scan
+from k8slab.policies.engine.stepwise import Run
 
 
 class RoutedScan(Scan):

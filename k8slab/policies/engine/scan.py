@@ -13,19 +13,28 @@ import numpy.typing as npt
 from k8slab.domain.columns import Ints
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
-from k8slab.policies.compiled import Problem, active_scores, allowed_nodes, by_spec, draws, in_batches, in_units, sites
+from k8slab.policies.engine.compiled import (
+    Problem,
+    active_scores,
+    allowed_nodes,
+    by_spec,
+    draws,
+    in_batches,
+    in_units,
+    sites,
+)
+from k8slab.policies.engine.preemption import Preemptions, may_preempt
+from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Decision
 from k8slab.policies.plugins.inter_pod_affinity import Neighbour, Neighbours
 from k8slab.policies.plugins.pod_topology_spread import Spread, Spreads
 from k8slab.policies.policy import Decisions, Policy
-from k8slab.policies.preempting import Preemptions, may_preempt
-from k8slab.policies.run import Run
 from k8slab.policies.snapshot import Crowd, Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.company import Relations
-    from k8slab.kernels.sampling import Sample
-    from k8slab.kernels.scan import Classes, Load, Sites
+    from k8slab.kernels.scheduling.inter_pod import Relations
+    from k8slab.kernels.scheduling.sampling import Sample
+    from k8slab.kernels.scheduling.scan import Classes, Load, Sites
 
 SITE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
 _NO_SPREADS: Final = Spreads((), (), np.zeros(0, dtype=np.bool_))
@@ -97,8 +106,8 @@ class Scan:
 
     def _advance(self, start: int, stop: int) -> int:
         """Place pods up to `stop`, or to one that is to be handed over; gives where it ended."""
-        from k8slab.kernels import sampling
-        from k8slab.kernels import scan as kernels
+        from k8slab.kernels.scheduling import sampling
+        from k8slab.kernels.scheduling import scan as kernels
 
         problem, run = self._problem, self._run
         given = (
@@ -143,8 +152,8 @@ class Scan:
 
     def _is_alone(self, pod: int) -> bool:
         """Whether the pod's place hangs on amounts alone."""
-        from k8slab.kernels.company import AWAY, CONFLICTING, HARD, WANTED
-        from k8slab.kernels.scan import KIN_KEY, PORTS_KEY
+        from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, HARD, WANTED
+        from k8slab.kernels.scheduling.scan import KIN_KEY, PORTS_KEY
 
         if not (len(self._load.ports) or len(self._load.totals)):
             return True
@@ -171,7 +180,7 @@ class Scan:
         return slots
 
     def _read_load(self) -> Load:
-        from k8slab.kernels.scan import Load
+        from k8slab.kernels.scheduling.scan import Load
 
         snapshot, units = self._snapshot, self._problem.units
         amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]
@@ -186,7 +195,7 @@ class Scan:
 
 
 def _sample(run: Run) -> Sample | None:
-    from k8slab.kernels.sampling import Sample
+    from k8slab.kernels.scheduling.sampling import Sample
 
     if run.starts is None or run.policy.sampling is None:
         return None
@@ -220,7 +229,7 @@ class _Distinct:
 
 def _described(run: Run, problem: Problem, samples: list[int]) -> tuple[Ints, Sites]:
     """int64[4, S] a row in each table for each of these pods, and the tables."""
-    from k8slab.kernels.scan import Sites
+    from k8slab.kernels.scheduling.scan import Sites
 
     scores = {type(score): (score, weight) for score, weight in active_scores(run.policy, run.snapshot)}
     allowed, bonus, taints, preferences = tables = [_Distinct() for _ in range(4)]
@@ -264,7 +273,7 @@ class Related:
 
     def classes(self, problem: Problem) -> Classes:
         """What tells pods apart; their sites are still to come."""
-        from k8slab.kernels.scan import KEYS, KIN_KEY, PORTS_KEY, Classes
+        from k8slab.kernels.scheduling.scan import KEYS, KIN_KEY, PORTS_KEY, Classes
 
         fit = next(item for item in self._policy.filters if isinstance(item, plugins.NodeResourcesFit))
         key = np.zeros((KEYS, problem.classes), dtype=np.int64)
@@ -284,7 +293,7 @@ class Related:
 
     def relations(self) -> Relations:
         """All tables."""
-        from k8slab.kernels.company import Relations
+        from k8slab.kernels.scheduling.inter_pod import Relations
 
         scores = [score for score, _ in self._policy.scores]
         hard, soft = self._spreads(self._policy.filters), self._spreads(scores)
@@ -372,7 +381,7 @@ def _column(numbers: Ints) -> list[Row]:
 
 
 def _written(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
-    """The tables' lists one after the other, and where each begins; see kernels.company.Relations."""
+    """The tables' lists one after the other, and where each begins; see kernels.scheduling.inter_pod.Relations."""
     longest = max(map(len, tables))
     lists = [rows for table in tables for rows in (*table, *([[]] * (longest + 1 - len(table))))]
     start = np.cumsum([0, *map(len, lists[:-1])], dtype=np.int64).reshape(len(tables), longest + 1)

@@ -11,13 +11,13 @@ import numpy as np
 
 from k8slab.domain.columns import Ints
 from k8slab.policies import plugins
-from k8slab.policies.compiled import OF_OTHER_PODS, STATIC_FILTERS
+from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS
 from k8slab.policies.policy import Decisions, Evaluation, Eviction, Path, Policy, Ties
 from k8slab.policies.preemption import use_budgets
 from k8slab.policies.snapshot import Guest, Snapshot, alike
 
 if TYPE_CHECKING:
-    from k8slab.kernels.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
 
 
 @dataclass(eq=False)

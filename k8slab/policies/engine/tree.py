@@ -14,18 +14,18 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.policies.compiled import Problem, allowed_nodes, draws, grouped, in_batches, pair_of, sites
+from k8slab.policies.engine.compiled import Problem, allowed_nodes, draws, grouped, in_batches, pair_of, sites
+from k8slab.policies.engine.preemption import Preemptions, may_preempt
+from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Floats
 from k8slab.policies.policy import Decisions, Policy, Ties
-from k8slab.policies.preempting import Preemptions, may_preempt
-from k8slab.policies.run import Run
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.blocks import Blocks
-    from k8slab.kernels.pair import Pair
-    from k8slab.kernels.points import Points
-    from k8slab.kernels.tree import Leaves, Tree
+    from k8slab.kernels.scheduling.blocks import Blocks
+    from k8slab.kernels.scheduling.encoded_scores import Points
+    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.tree import Leaves, Tree
 
 TREE_BYTES: Final = int(os.environ.get("K8SLAB_TREE_BYTES", 3 * 2**29))
 # The top of a tree: few rows, and a level whose nodes 16 bits can count.
@@ -101,7 +101,7 @@ class _Grown:
     """A filled tree, kept in step with the run's snapshot."""
 
     def __init__(self, problem: Problem, run: Run) -> None:
-        from k8slab.kernels.tree import Classes, fill_tree
+        from k8slab.kernels.scheduling.tree import Classes, fill_tree
 
         self._problem = problem
         self._run = run
@@ -133,7 +133,7 @@ class _Grown:
 
     def place(self, part: tuple[int, int]) -> None:
         """Place the pods (start, stop)."""
-        from k8slab.kernels.tree import place_by_tree
+        from k8slab.kernels.scheduling.tree import place_by_tree
 
         at, stop = self._at, part[1]
         while at[0] < stop:
@@ -158,7 +158,7 @@ class _Grown:
 
     def _hand_over(self, pod: int) -> None:
         """Let others go for a pod, and score the node again where that happened."""
-        from k8slab.kernels.tree import rescore
+        from k8slab.kernels.scheduling.tree import rescore
 
         if self._preemptions is None:
             self._preemptions = Preemptions(self._run, self._problem)
@@ -178,8 +178,8 @@ def leaves_of(
     kind: npt.NDArray[np.int32],
     pair: Pair | None,
 ) -> Leaves:
-    from k8slab.kernels.lanes import LANES
-    from k8slab.kernels.tree import Leaves
+    from k8slab.kernels.scheduling.lanes import LANES
+    from k8slab.kernels.scheduling.tree import Leaves
 
     classes = np.flatnonzero(column >= 0)
     classes = classes[np.argsort(column[classes])]
@@ -203,7 +203,7 @@ def leaves_of(
 
 
 def _points_of(problem: Problem, request: Floats, pair: Pair | None) -> Points:
-    from k8slab.kernels.points import MEAN_BITS, MOST_WEIGHT, Points, parts_asked
+    from k8slab.kernels.scheduling.encoded_scores import MEAN_BITS, MOST_WEIGHT, Points, parts_asked
 
     size, asked = np.full(problem.nodes, -1, dtype=np.int32), None
     if pair is None:
@@ -254,8 +254,8 @@ def alike(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
 
 def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], ties: Ties) -> Tree:
     """A tree over so many nodes, none of which fits any class."""
-    from k8slab.kernels.lanes import FANOUT, LANES
-    from k8slab.kernels.tree import Tree
+    from k8slab.kernels.scheduling.lanes import FANOUT, LANES
+    from k8slab.kernels.scheduling.tree import Tree
 
     offset, rows = [0], nodes
     while True:
@@ -282,7 +282,7 @@ def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], t
 
 def _aligned(rows: int, dtype: type[np.unsignedinteger[Any]]) -> npt.NDArray[Any]:
     """[rows, LANES] zeros; each row begins where a line of the processor's cache does, so that it is in one fewer."""
-    from k8slab.kernels.lanes import LANES
+    from k8slab.kernels.scheduling.lanes import LANES
 
     size = rows * LANES * np.dtype(dtype).itemsize
     memory = np.zeros(size + _LINE_BYTES, dtype=np.uint8)
@@ -303,8 +303,8 @@ def groups_of(problem: Problem, kind: npt.NDArray[np.int32] | None = None) -> tu
 
 def blocks_of(problem: Problem, leaves: Leaves, pair: Pair, spare: int = 0) -> Blocks:
     """The nodes in blocks. spare : so many groups may come later"""
-    from k8slab.kernels.blocks import SIZE, Blocks, fill_blocks
-    from k8slab.kernels.lanes import LANES
+    from k8slab.kernels.scheduling.blocks import SIZE, Blocks, fill_blocks
+    from k8slab.kernels.scheduling.lanes import LANES
 
     nodes = problem.nodes
     group, first = groups_of(problem, leaves.kind)

@@ -13,26 +13,26 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.devices import asked_units, request_limits
-from k8slab.domain.node_template import NodeTemplate, columns_of
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
-from k8slab.kernels.course_columns import Course, Ends, Joins, Lived, Pods, Told
-from k8slab.policies.compiled import Problem, grouped, pair_of, sites
-from k8slab.policies.crowding import Crowding
-from k8slab.policies.descriptions import description, heeds_others, is_blind, labels_asked, verdicts
-from k8slab.policies.engine import may_look_node_by_node
+from k8slab.kernels.runtime.fast_forward_columns import Course, Ends, Joins, Lived, Pods, Told
+from k8slab.policies.engine.compiled import Problem, grouped, pair_of, sites
+from k8slab.policies.engine.dispatch import may_look_node_by_node
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.placer import Placer
+from k8slab.policies.incremental.match_counts import Crowding
+from k8slab.policies.incremental.node_classes import description, heeds_others, is_blind, labels_asked, verdicts
+from k8slab.policies.incremental.placer import Placer
+from k8slab.policies.incremental.spreading import SoftSpread, soft_spread
 from k8slab.policies.plugins import Mask
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Crowd, Snapshot
-from k8slab.policies.spreading import SoftSpread, soft_spread
 from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
-    from k8slab.kernels.churn import Board, Promises
-    from k8slab.kernels.gpu_fit import Gpus
-    from k8slab.kernels.scores import Floats
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.score_index import Board, Promises
+    from k8slab.kernels.scheduling.scores import Floats
 
 _DESCRIBES: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
 # So many nodes may come, at least, before a table is made anew.
@@ -90,8 +90,8 @@ class _Table:
         return None if lone.all() else lone
 
     def put(self, places: Ints, amounts: Ints, column: Floats) -> int:
-        """Write int64[n, R] into a column of the board: see kernels.churn.put_amounts."""
-        changed: int = kernels.churn.put_amounts(places, np.ascontiguousarray(amounts), self.units, column)
+        """Write int64[n, R] into a column of the board: see kernels.scheduling.score_index.put_amounts."""
+        changed: int = kernels.score_index.put_amounts(places, np.ascontiguousarray(amounts), self.units, column)
         return changed
 
     def add(self, rows: Ints, allocatable: Ints) -> bool:
@@ -188,7 +188,7 @@ class Player:
         table, promises = self._filled, self._promises(rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
-            from k8slab.kernels.spreading import place_spread
+            from k8slab.kernels.scheduling.spreading import place_spread
 
             self._crowding.catch_up()
             spreads = table.soft.on(self._state.node_columns(), table.rows, self._crowding.here)
@@ -196,7 +196,7 @@ class Player:
                 return None
             place_spread(classes, table.column, rows, table.board, table.rows, spreads, self._draws, promises, chosen)
         else:
-            kernels.churn.place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
+            kernels.score_index.place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # What the state isn't told of must be read from it again.
@@ -215,14 +215,14 @@ class Player:
         ranks = state.pod_priority.astype(np.int64)
         kept, shut = np.zeros_like(table.board.requested), np.zeros(len(pods), dtype=np.int32)
         wants = asked_units(state.schema.names, state.pod_request[pods])
-        return kernels.churn.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants)
+        return kernels.score_index.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants)
 
     def _somebody_was_promised(self) -> bool:
         self._promised = self._promised and bool((self._state.pod_nominated >= 0).any())
         return self._promised
 
     def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
-        """What comes of a course; None where a Placer decides. See simulation.stretch.PlayerPort."""
+        """What comes of a course; None where a Placer decides. See simulation.runtime.fast_forward.PlayerPort."""
         kinds = self._ready_for(np.concatenate([course.pods.row, course.ends.row]))
         if kinds is None or self._somebody_was_promised():
             return None
@@ -236,7 +236,7 @@ class Player:
         refused_ns, refused = _numbers(coming), _numbers(coming)
         line = np.concatenate([course.line, refused])
         plain = self._on_table(course, kinds, joins).plain()
-        before_ns, rows, waiting, sequence, tried, new, joined = kernels.course.live(
+        before_ns, rows, waiting, sequence, tried, new, joined = kernels.fast_forward.live(
             plain, table.board[:], table.rows, self._draws, told[:], line, refused_ns, refused
         )
         if joined < len(templates):
@@ -369,7 +369,7 @@ class Player:
                 return False
         if board.gpus is not None and not _read_devices(board.gpus, places, self._state.node_columns(), nodes):
             return False
-        kernels.churn.rescore(places, board)
+        kernels.score_index.rescore(places, board)
         return True
 
     def _charged(self, nodes: Ints) -> tuple[Ints, Ints]:
@@ -494,7 +494,7 @@ class Player:
         board.bonus[:] += problem.bonus[here]
         if len(board.liked):
             board.liked[:] = liked[here][:, where]
-        kernels.churn.rescore(np.arange(len(here)), board)
+        kernels.score_index.rescore(np.arange(len(here)), board)
         place = np.full(problem.nodes, -1, dtype=np.int64)
         place[here] = np.arange(len(here))
         gone = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
@@ -510,9 +510,9 @@ class Player:
 
 def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_drawn: bool, *, likes: bool) -> Board:
     """A board for so many nodes, on which nothing is yet. asks : int32[C], of each class the problem's"""
-    from k8slab.kernels.churn import Board
-    from k8slab.kernels.lanes import FANOUT, LANES
-    from k8slab.kernels.scan import REQUEST
+    from k8slab.kernels.scheduling.lanes import FANOUT, LANES
+    from k8slab.kernels.scheduling.scan import REQUEST
+    from k8slab.kernels.scheduling.score_index import Board
 
     classes, resources, pair = len(asks), len(problem.units), pair_of(problem)
     levels, rows, strips = [0], nodes, -(-classes // LANES)
@@ -543,7 +543,7 @@ def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_draw
 
 def _board_devices(nodes: NodeColumns, rows: Ints, room: int, want: Ints) -> Gpus:
     """Return the GPU devices of a board with capacity for `room` nodes, of which `rows` come first."""
-    from k8slab.kernels.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
 
     width = free_devices(nodes, rows[:0])[0].shape[1]
     free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (room, 2))

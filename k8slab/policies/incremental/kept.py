@@ -11,12 +11,10 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
 from k8slab.policies import plugins
-from k8slab.policies.compiled import Problem, draws, in_units, pair_of, users_scores
-from k8slab.policies.engine import tree_problem
-from k8slab.policies.plugins import FINE, Floats
-from k8slab.policies.policy import Policy, Ties
-from k8slab.policies.run import Run
-from k8slab.policies.tree import (
+from k8slab.policies.engine.compiled import Problem, draws, in_units, pair_of, users_scores
+from k8slab.policies.engine.dispatch import tree_problem
+from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.tree import (
     MOST_GROUPS,
     accepted,
     alike,
@@ -27,11 +25,13 @@ from k8slab.policies.tree import (
     leaves_of,
     verdicts_of,
 )
+from k8slab.policies.plugins import FINE, Floats
+from k8slab.policies.policy import Policy, Ties
 
 if TYPE_CHECKING:
-    from k8slab.kernels.blocks import Blocks
-    from k8slab.kernels.pair import Pair
-    from k8slab.kernels.tree import Classes, Leaves, Tree
+    from k8slab.kernels.scheduling.blocks import Blocks
+    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.tree import Classes, Leaves, Tree
 
 # So many kinds and groups of nodes may be new before all is made anew.
 _SPARE: Final = 32
@@ -42,7 +42,7 @@ _LARGEST: Final = 2.0**52
 
 @dataclass(eq=False)
 class Kept:
-    """Nodes in blocks, and the classes of pods that have asked so far; see kernels.tree for the arrays.
+    """Nodes in blocks, and the classes of pods that have asked so far; see kernels.scheduling.tree for the arrays.
 
     A class is known by its request and the codes of its tolerations and spec in the state. Of
     those that differ in the request alone nodes' descriptions say the same: they are of one site.
@@ -75,7 +75,7 @@ class Kept:
     @classmethod
     def of(cls, policy: Policy, nodes: NodeColumns, pods: PodColumns, seed: int, ties: Ties) -> Kept | None:
         """None where a policy looks at more than one node at a time, or nodes differ too much for blocks."""
-        from k8slab.kernels.tree import Classes
+        from k8slab.kernels.scheduling.tree import Classes
 
         run = Run(policy, policy.snapshot(nodes, pods), seed, ties)
         problem = tree_problem(run) if len(pods) and len(nodes) else None
@@ -117,7 +117,7 @@ class Kept:
 
     def place(self, pods: PodColumns) -> Ints | None:
         """Decide on these pods one after another, and count them; None, with nothing done, for pods of a new kind."""
-        from k8slab.kernels.tree import place_by_tree
+        from k8slab.kernels.scheduling.tree import place_by_tree
 
         classes = [self._class_of(key, pods, pod) for pod, key in enumerate(_keys(pods, np.arange(len(pods))))]
         if None in classes:
@@ -213,7 +213,7 @@ class Kept:
         return [row.tobytes() for row in np.column_stack([size, state.kind[node_rows], state.bonus[node_rows]])]
 
     def _settle(self, node_rows: Ints) -> None:
-        from k8slab.kernels.tree import rescore
+        from k8slab.kernels.scheduling.tree import rescore
 
         if len(node_rows):
             rescore(node_rows, self.tree, self.leaves, self.blocks, None, self.pair, self.ties == "random")

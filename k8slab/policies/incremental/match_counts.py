@@ -11,7 +11,7 @@ from k8slab.domain.columns import Codes, Ints, PodColumns
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selector_mask
-from k8slab.policies.compiled import grouped
+from k8slab.policies.engine.compiled import grouped
 
 _POD_UPDATED = VERBS.index("POD_UPDATED")
 # A namespace, and who is meant there.

@@ -12,10 +12,10 @@ import numpy.typing as npt
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.errors import StateConflict
-from k8slab.policies.engine import SMALL_PAIRS, SMALL_PODS, place
-from k8slab.policies.kept import Kept
+from k8slab.policies.engine.dispatch import SMALL_PAIRS, SMALL_PODS, place
+from k8slab.policies.engine.stepwise import Run, place_stepwise
+from k8slab.policies.incremental.kept import Kept
 from k8slab.policies.policy import Decisions, Path, Policy, Ties, check_seed, check_ties
-from k8slab.policies.run import Run, place_stepwise
 
 # A pod of these is no longer where it was decided to go.
 _MOVES: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")

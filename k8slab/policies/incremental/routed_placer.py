@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.placer import Placer
-from k8slab.policies.player import Player
+from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.policy import Policy
 
 

@@ -9,14 +9,14 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import Ints, NodeColumns
 from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.policies.crowding import Crowding
+from k8slab.policies.incremental.match_counts import Crowding
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.spreading import Spreads
+    from k8slab.kernels.scheduling.spreading import Spreads
 
 
 class SoftSpread(NamedTuple):
@@ -53,7 +53,7 @@ class SoftSpread(NamedTuple):
 
 def soft_spread(policy: Policy, snapshot: Snapshot, crowding: Crowding) -> SoftSpread | None:
     """Of the pods to schedule, each a class of its own; None if none can be decided so."""
-    from k8slab.kernels.spreading import Spreads
+    from k8slab.kernels.scheduling.spreading import Spreads
 
     scores = [(item, weight) for item, weight in policy.scores if type(item) is PodTopologySpread]
     if not scores or snapshot.prepared(scores[0][0]) is None or scores[0][1] != int(scores[0][1]):

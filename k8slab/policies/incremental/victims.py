@@ -14,7 +14,16 @@ from k8slab.domain.devices import SLICING_LABEL, asked_units
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selects
-from k8slab.policies.compiled import OF_OTHER_PODS
+from k8slab.policies.engine.compiled import OF_OTHER_PODS
+from k8slab.policies.engine.preemption import (
+    Searches,
+    device_search,
+    empty_nodes,
+    knows_rules,
+    protected,
+    protects,
+    work_for,
+)
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.filtering import refused, refused_one
 from k8slab.policies.gpu_allocation import free_devices
@@ -22,11 +31,10 @@ from k8slab.policies.plugins import Mask, PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Evaluation, Policy, draw01
-from k8slab.policies.preempting import Searches, device_search, empty_nodes, knows_rules, protected, protects, work_for
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.preemption import DeviceSearch, Known, Nodes, Work
+    from k8slab.kernels.scheduling.preemption import DeviceSearch, Known, Nodes, Work
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 _DESCRIBES: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
@@ -151,7 +159,7 @@ class Victims:
         return device_search(int(asked_units(names, pod.requests)[0]), free, size, held, nominated)
 
     def _search(self, pod: PodColumns, priority: int, promised: int, chances: Chances | None) -> Found | None:
-        from k8slab.kernels import preemption
+        from k8slab.kernels.scheduling import preemption
 
         state, searches, nodes, work = self._state, self._searches, self._nodes, self._work
         request = to_read(pod.requests[0])
@@ -176,7 +184,7 @@ class Victims:
 
     def _known_of(self, chances: Chances) -> Known:
         """Nothing, but that who is kept away from a node is so whoever goes."""
-        from k8slab.kernels.preemption import COSTS, NO_CANDIDATE, Known
+        from k8slab.kernels.scheduling.preemption import COSTS, NO_CANDIDATE, Known
 
         rows, lost = chances
         version = np.where(lost, self._nodes.version[rows], -1).astype(np.int32)
@@ -216,7 +224,7 @@ class Victims:
 
     def _catch_up(self) -> None:
         """Take in what was done to the state."""
-        from k8slab.kernels.preemption import HELD, NEXT, PRIORITY, STARTED, move
+        from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, move
 
         state = self._state
         if self._read == state.version:
@@ -244,7 +252,7 @@ class Victims:
 
     def _begin(self) -> None:
         """Nobody is anywhere, and there is room for more."""
-        from k8slab.kernels.preemption import HELD, Guests
+        from k8slab.kernels.scheduling.preemption import HELD, Guests
 
         state, resources = self._state, len(self._state.schema)
         pods, nodes = (count + count // 4 + _RESERVE for count in (state.pod_count, state.node_count))

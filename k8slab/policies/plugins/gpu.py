@@ -88,7 +88,7 @@ def _refuse_memory(pods: PodColumns, resource: int) -> None:
 class GpuScore:
     """One of the FGD study's scores, 0..100.
 
-    kernel : the name of its number in k8slab.kernels.gpu, where it is computed and told
+    kernel : the name of its number in k8slab.kernels.scheduling.gpu, where it is computed and told
     """
 
     name = ""
@@ -105,7 +105,7 @@ class GpuScore:
 
     def raw(self, decision: Decision) -> Floats:
         """The integer score."""
-        from k8slab.kernels import gpu
+        from k8slab.kernels.scheduling import gpu
 
         score = decision.snapshot.devices.scores(decision.pod, getattr(gpu, self.kernel))
         return np.asarray(decision.at(score), dtype=np.float64)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from k8slab.application.descheduler import STRATEGIES, EvictionLimits, Strategy
-from k8slab.application.descheduler import Descheduler as DeschedulerLoop
-from k8slab.application.running_pods import RunningPods
+from k8slab.application.disruption.descheduler import STRATEGIES, EvictionLimits, Strategy
+from k8slab.application.disruption.descheduler import Descheduler as DeschedulerLoop
+from k8slab.application.node_autoscaling.running_pods import RunningPods
 from k8slab.domain.api_parsing import check_kinds, listed
 from k8slab.domain.ports import ControllerPort
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.disruption.evictor import daemon_pods, evicting
 from k8slab.simulation.distributions import Span
-from k8slab.simulation.evicting import daemon_pods, evicting
-from k8slab.simulation.world import World
+from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 
 _LOW = {"cpu": 20.0, "memory": 20.0, "pods": 20.0}

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from k8slab.application.calendar import Rank
-from k8slab.application.evictor import Evictor
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.faults import Duration
+    from k8slab.simulation.health.faults import Duration
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from k8slab.application.disruption_budgets import Budget, DisruptionBudgets
-from k8slab.application.evictor import Evictor
-from k8slab.application.running_pods import of_nodes
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.node_autoscaling.running_pods import of_nodes
 from k8slab.domain.columns import Ints
-from k8slab.simulation.world import World
+from k8slab.simulation.runtime.world import World
 
 
 def evicting(world: World) -> tuple[Evictor, DisruptionBudgets]:

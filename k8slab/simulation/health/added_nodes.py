@@ -11,8 +11,8 @@ import numpy as np
 
 from k8slab.domain.columns import Codes, Ints, Names
 from k8slab.domain.streams import Streams
-from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import (
+from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_times import (
     DOWN,
     NO_FAULTS,
     FaultTargets,
@@ -22,7 +22,7 @@ from k8slab.simulation.fault_times import (
     fault_times,
     together,
 )
-from k8slab.simulation.faults import CorrelatedFailures, GroupFailures, ListedFailures
+from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, ListedFailures
 
 
 @dataclass(frozen=True)

@@ -10,13 +10,13 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.detectors import FailureDetector, Suspicions
+from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.instants import SECOND_NS
-from k8slab.simulation.fault_times import DOWN, merged
-from k8slab.simulation.node_lives import removed_ns
+from k8slab.simulation.health.fault_times import DOWN, merged
+from k8slab.simulation.health.node_timelines import removed_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.world import World
 
 
 

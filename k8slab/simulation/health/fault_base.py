@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from k8slab.errors import InputError
-from k8slab.simulation.fault_times import FaultTargets, FaultTimes, Weibull, together
+from k8slab.simulation.health.fault_times import FaultTargets, FaultTimes, Weibull, together
 from k8slab.units import duration_ns
 
 

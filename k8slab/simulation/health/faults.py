@@ -16,8 +16,8 @@ import numpy as np
 from k8slab.domain.columns import Ints
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.fault_base import Fault, chance_of, factor_of, probability_of
-from k8slab.simulation.fault_times import (
+from k8slab.simulation.health.fault_base import Fault, chance_of, factor_of, probability_of
+from k8slab.simulation.health.fault_times import (
     DOWN,
     EFFECTS,
     LATE,

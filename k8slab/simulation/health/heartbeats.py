@@ -15,10 +15,10 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Ints
-from k8slab.domain.detectors import FailureDetector, Suspicions, suspected
+from k8slab.domain.health.detectors import FailureDetector, Suspicions, suspected
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.simulation.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, clustered, merged
+from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, clustered, merged
 
 Mask = npt.NDArray[np.bool_]
 

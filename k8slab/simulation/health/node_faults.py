@@ -10,12 +10,12 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import Rank
-from k8slab.application.evictor import Evictor
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import Ints
-from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merged
-from k8slab.simulation.kubelets import Kubelets
+from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merged
+from k8slab.simulation.workloads.kubelets import Kubelets
 
 Watcher = Callable[[Ints, npt.NDArray[np.float64], int], object]
 

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.detectors import FailureDetector
-from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import NO_FAULTS, FaultTargets, FaultTimes
-from k8slab.simulation.faults import CorrelatedFailures
-from k8slab.simulation.heartbeats import Heartbeats
-from k8slab.simulation.newcomers import Beginning, Newcomer, drawing_for
-from k8slab.simulation.node_faults import NodeFaults, truth_rows
-from k8slab.simulation.simulated_heartbeats import SimulatedHeartbeats
+from k8slab.domain.health.detectors import FailureDetector
+from k8slab.simulation.health.added_nodes import Beginning, Newcomer, drawing_for
+from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_times import NO_FAULTS, FaultTargets, FaultTimes
+from k8slab.simulation.health.faults import CorrelatedFailures
+from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
+from k8slab.simulation.health.simulated_heartbeats import SimulatedHeartbeats
 from k8slab.state import VERBS
 
 if TYPE_CHECKING:
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.world import World
 
 
 class NodeLives:

@@ -13,12 +13,12 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.calendar import Rank
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import MEMORY
-from k8slab.simulation.kubelets import Starts, Strike
-from k8slab.simulation.usage import PodUsage
+from k8slab.simulation.workloads.kubelets import Starts, Strike
+from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state import ClusterState
 from k8slab.state.tables import Column
 
@@ -31,7 +31,7 @@ def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
     With PodMarks nobody's draw depends on what else happens in a run, or in which order.
     """
     drawn = np.empty(len(marks))
-    kernels.draws.uniform(np.uint64(seed), marks, attempts, drawn)
+    kernels.keyed_random.uniform(np.uint64(seed), marks, attempts, drawn)
     return drawn
 
 
@@ -130,7 +130,7 @@ class ContainerFaults:
             after = after[places]
         else:
             places = np.empty(len(rows), dtype=np.int64)
-            count = kernels.draws.struck(self._first.view, rows, start_ns, end_ns, places)
+            count = kernels.keyed_random.struck(self._first.view, rows, start_ns, end_ns, places)
             if not count:
                 return []
             places = places[:count]

@@ -8,7 +8,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.detectors import Suspicions
+from k8slab.domain.health.detectors import Suspicions
 
 
 class SimulatedHeartbeats:

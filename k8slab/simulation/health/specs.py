@@ -9,36 +9,43 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.application.disruption_budgets import Budget, DisruptionBudgets
-from k8slab.application.evictor import Evictor
-from k8slab.application.node_health import NodeHealthMonitor
-from k8slab.application.node_lifecycle import NodeLifecycleController
-from k8slab.application.pod_prober import PodProber, ready_after
-from k8slab.application.pod_restarts import PodRestarts
-from k8slab.application.preemptor import Preemptor
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.node_health import NodeHealthMonitor
+from k8slab.application.health.node_lifecycle import NodeLifecycleController
+from k8slab.application.health.pod_prober import PodProber, ready_after
+from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.detectors import FailureDetector, LeaseMonitor
-from k8slab.domain.disruption import IntOrPercent, budget_said
-from k8slab.domain.node_lifecycle.node_taints import UNSCHEDULABLE
-from k8slab.domain.node_lifecycle.zones import UNHEALTHY_ZONE_THRESHOLD, EvictionRates
+from k8slab.domain.disruption.budgets import IntOrPercent, budget_said
+from k8slab.domain.health.detectors import FailureDetector, LeaseMonitor
+from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.health.node_lifecycle.zones import UNHEALTHY_ZONE_THRESHOLD, EvictionRates
+from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.probe_times import Probes
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.drains import Drain, Drains
-from k8slab.simulation.evicting import budgets_of, evicting, staying_pods
-from k8slab.simulation.fault_base import Fault
-from k8slab.simulation.fault_times import SLOW, FaultTimes, together
-from k8slab.simulation.faults import OomKills, PodCrashes, PodHangs, SlowNodes
-from k8slab.simulation.heartbeats import Heartbeats
-from k8slab.simulation.kubelets import Starts
-from k8slab.simulation.node_faults import NodeFaults, truth_rows
-from k8slab.simulation.node_lives import NodeLives, targets_of
-from k8slab.simulation.pod_faults import ContainerFaults, CrashTimes, MostlyIdleFaults, OomTimes, PodMarks, seed_of
-from k8slab.simulation.world import JoinWatcher, World
+from k8slab.simulation.disruption.drains import Drain, Drains
+from k8slab.simulation.disruption.evictor import budgets_of, evicting, staying_pods
+from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_times import SLOW, FaultTimes, together
+from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs, SlowNodes
+from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
+from k8slab.simulation.health.node_timelines import NodeLives, targets_of
+from k8slab.simulation.health.pod_faults import (
+    ContainerFaults,
+    CrashTimes,
+    MostlyIdleFaults,
+    OomTimes,
+    PodMarks,
+    seed_of,
+)
+from k8slab.simulation.runtime.world import JoinWatcher, World
+from k8slab.simulation.workloads.kubelets import Starts
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.faults import Duration
+    from k8slab.simulation.health.faults import Duration
 
 _JOB_POLICY: Final = "Never"
 

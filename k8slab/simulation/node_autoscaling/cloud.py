@@ -10,20 +10,20 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.admission import Admission
-from k8slab.application.calendar import Rank
-from k8slab.application.node_provider import ManagedGroup, Refusal
-from k8slab.application.running_pods import of_nodes
-from k8slab.application.workload_controller import WorkloadSpec
+from k8slab.application.admission.controller import Admission
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup, Refusal
+from k8slab.application.node_autoscaling.running_pods import of_nodes
+from k8slab.application.runtime.calendar import Rank
+from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.columns import NEVER, Codes, Codes32, Ints, Names, Taints
 from k8slab.domain.devices import device_capacity
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import is_gpu
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import as_distribution
-from k8slab.simulation.instance_types import GROUP_LABEL, NodeGroup, check_groups
-from k8slab.simulation.world import World
+from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeGroup, check_groups
+from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
 _DRAWN_AT_ONCE: Final = 64

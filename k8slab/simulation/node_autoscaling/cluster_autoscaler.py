@@ -9,25 +9,25 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.cluster_autoscaler import AutoscalerConfig
-from k8slab.application.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
-from k8slab.application.running_pods import PodKinds
-from k8slab.application.scale_down import ScaleDownRules
-from k8slab.application.scale_up import ScaleUpLimits
+from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
+from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
+from k8slab.application.node_autoscaling.running_pods import PodKinds
+from k8slab.application.node_autoscaling.scale_down import ScaleDownRules
+from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
-from k8slab.domain.cluster_autoscaler import expanders
-from k8slab.domain.cluster_autoscaler.deletion_budget import DeletionBudget
-from k8slab.domain.cluster_autoscaler.expanders import Chain, ExpansionOption, Options, Pricing
-from k8slab.domain.cluster_autoscaler.utilization import Skipped
+from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
+from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import DeletionBudget
+from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Chain, ExpansionOption, Options, Pricing
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
 from k8slab.domain.ports import ControllerPort
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.cloud import Cloud
+from k8slab.simulation.disruption.evictor import daemon_pods, evicting
 from k8slab.simulation.distributions import Span
-from k8slab.simulation.evicting import daemon_pods, evicting
-from k8slab.simulation.instance_catalogue import InstanceCatalogue, catalogue_of
-from k8slab.simulation.instance_types import NodeGroup, check_groups
-from k8slab.simulation.stretch import Stretch
-from k8slab.simulation.world import World
+from k8slab.simulation.node_autoscaling.cloud import Cloud
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, catalogue_of
+from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
+from k8slab.simulation.runtime.fast_forward import Stretch
+from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")

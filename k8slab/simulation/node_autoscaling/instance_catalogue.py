@@ -20,7 +20,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.simulation.distributions import LogNormal
-from k8slab.simulation.instance_types import InstanceType, told
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, told
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -167,7 +167,7 @@ def _file(path: str | PathLike[str], verb: str) -> Path:
 
 @cache
 def _example_rows() -> list[tuple[str, dict[str, str]]]:
-    text = resources.files("k8slab.simulation").joinpath("instance_types.csv").read_text(encoding="utf-8")
+    text = resources.files(__package__).joinpath("instance_types.csv").read_text(encoding="utf-8")
     return read_catalogue_rows(parse_table(text, INSTANCE_TYPES, "the example catalogue"))
 
 

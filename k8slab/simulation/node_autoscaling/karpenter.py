@@ -9,26 +9,33 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.karpenter.loop import STARTS, KarpenterConfig
-from k8slab.application.karpenter.loop import Karpenter as KarpenterLoop
-from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.karpenter.pools import BALANCED, CAPACITY_TYPE, POLICIES, UNDERUTILIZED, UNLIMITED, Pool
+from k8slab.application.node_autoscaling.karpenter.controller import STARTS, KarpenterConfig
+from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pools import (
+    BALANCED,
+    CAPACITY_TYPE,
+    POLICIES,
+    UNDERUTILIZED,
+    UNLIMITED,
+    Pool,
+)
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.karpenter import budgets
-from k8slab.domain.karpenter.budgets import REASONS
-from k8slab.domain.karpenter.cron import Cron
-from k8slab.domain.karpenter.disruption_cost import BALANCED_K
+from k8slab.domain.node_autoscaling.karpenter import budgets
+from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
+from k8slab.domain.node_autoscaling.karpenter.cron import Cron
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.cloud import Cloud
+from k8slab.simulation.disruption.evictor import daemon_pods, evicting, pods_of_kind
 from k8slab.simulation.distributions import Span
-from k8slab.simulation.evicting import daemon_pods, evicting, pods_of_kind
-from k8slab.simulation.instance_catalogue import InstanceCatalogue, catalogue_of
-from k8slab.simulation.instance_types import InstanceType, NodeGroup, check_groups
-from k8slab.simulation.stretch import Stretch
-from k8slab.simulation.world import World
+from k8slab.simulation.node_autoscaling.cloud import Cloud
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, catalogue_of
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, check_groups
+from k8slab.simulation.runtime.fast_forward import Stretch
+from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"

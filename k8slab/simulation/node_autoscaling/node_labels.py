@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.errors import InputWarning
-from k8slab.simulation.workloads import Part, PodStream
+from k8slab.simulation.workloads.specs import Part, PodStream
 
 if TYPE_CHECKING:
     from k8slab.datasets.cluster import Cluster

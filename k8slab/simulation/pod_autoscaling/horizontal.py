@@ -11,11 +11,13 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from k8slab.application.horizontal_rules import METRIC_TYPES
-from k8slab.application.horizontal_scaler import HorizontalScaler, ScaledWorkload
-from k8slab.application.threshold_scaler import ThresholdScaler
+from k8slab.application.pod_autoscaling.horizontal_rules import METRIC_TYPES
+from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
+from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import AutoScalingConfig
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     HorizontalPodAutoscaler,
     HpaConfig,
     MetricSpec,
@@ -25,21 +27,24 @@ from k8slab.domain.autoscaling.values import (
     Tolerance,
     with_defaults,
 )
-from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.limits import REPLICAS
-from k8slab.simulation.descheduling import Descheduler
+from k8slab.simulation.disruption.descheduling import Descheduler
 from k8slab.simulation.distributions import Span
-from k8slab.simulation.hpa_manifest import behavior_arguments, metric_arguments, policy_arguments, rules_arguments
-from k8slab.simulation.karpenter import Karpenter
-from k8slab.simulation.metrics import Series, SimulatedMetrics, Source
-from k8slab.simulation.node_autoscalers import ClusterAutoscaler
-from k8slab.simulation.scaling_record import ScalingRecord
-from k8slab.simulation.vertical import VerticalAutoscaler, build_vertical
-from k8slab.simulation.world import World
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.pod_autoscaling.hpa_manifest import (
+    behavior_arguments,
+    metric_arguments,
+    policy_arguments,
+    rules_arguments,
+)
+from k8slab.simulation.pod_autoscaling.metrics import Series, SimulatedMetrics, Source
+from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
+from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler, build_vertical
+from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns, parse_quantity, round_up
 
 _MILLI: Final = 1000

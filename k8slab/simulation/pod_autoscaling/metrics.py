@@ -10,15 +10,15 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.autoscaling.values import MetricUnavailable
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError, PluginError
-from k8slab.kernels.horizontal_columns import Sources
+from k8slab.kernels.pod_autoscaling.horizontal_columns import Sources
 from k8slab.simulation.distributions import Span
-from k8slab.simulation.kubelets import Kubelets
-from k8slab.simulation.usage import PodUsage
+from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
 
 # metrics-server's own --metric-resolution.
@@ -125,7 +125,7 @@ class SimulatedMetrics:
         return now_ns if swings or varies or self._nodes_break() else NEVER
 
     def _taken(self, pod_rows: Ints, at_ns: int) -> Ints:
-        from k8slab.kernels.pod_usage import when_sampled
+        from k8slab.kernels.pod_autoscaling.pod_usage import when_sampled
 
         taken_ns = np.empty(len(pod_rows), dtype=np.int64)
         when_sampled(

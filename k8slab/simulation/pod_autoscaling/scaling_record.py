@@ -8,11 +8,11 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.horizontal_quantities import metric_label
-from k8slab.application.horizontal_scaler import Sync
-from k8slab.application.threshold_scaler import ThresholdSync
-from k8slab.domain.autoscaling.values import MetricSpec
+from k8slab.application.pod_autoscaling.horizontal_quantities import metric_label
+from k8slab.application.pod_autoscaling.horizontal_scaler import Sync
+from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdSync
 from k8slab.domain.columns import Ints
+from k8slab.domain.pod_autoscaling.horizontal.values import MetricSpec
 from k8slab.domain.resources import CPU, unit_of
 
 SAMPLES: Final = 2016  # every five minutes of a week

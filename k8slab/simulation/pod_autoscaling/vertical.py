@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from k8slab.application.vertical_autoscaler import MODES, SizedWorkload
-from k8slab.application.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
+from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, SizedWorkload
+from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.domain.api_parsing import check_kinds
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.evicting import evicting
-from k8slab.simulation.world import World
+from k8slab.simulation.disruption.evictor import evicting
+from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount
 
 _LARGEST = 2**62

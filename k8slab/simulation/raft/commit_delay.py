@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from k8slab.application.calendar import Rank
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort, ControllerPort
-from k8slab.simulation.store import Store, StoreRun
+from k8slab.simulation.raft.store import Store, StoreRun
 
 if TYPE_CHECKING:
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.world import World
 
 # What is noticed is heard without the store; what is done about it goes through it.
 FIRST_WRITER: Final = Rank.NODE_LIFECYCLE

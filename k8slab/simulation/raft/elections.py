@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.errors import InputError
-from k8slab.kernels import elections as kernels
+from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from k8slab.domain.raft import RaftConfig
 from k8slab.domain.raft.membership import Change, Transition
 from k8slab.domain.raft.progress import NO_LIMIT
 from k8slab.errors import InputError
-from k8slab.simulation.dice import Dice
+from k8slab.simulation.raft.rng import Dice
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS

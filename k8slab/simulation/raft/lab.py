@@ -11,8 +11,7 @@ from k8slab.domain.raft import Message, RaftConfig
 from k8slab.domain.raft.errors import LogConflict
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import RAFT_MEMBERS
-from k8slab.simulation.linearizability import check_linearizable
-from k8slab.simulation.raft_faults import (
+from k8slab.simulation.raft.faults import (
     LEADER,
     MS,
     SECOND,
@@ -27,9 +26,10 @@ from k8slab.simulation.raft_faults import (
     random_schedule,
     random_switches,
 )
-from k8slab.simulation.raft_invariants import InvariantBroken
-from k8slab.simulation.raft_run import LabRun, Violation, logs_of
-from k8slab.simulation.raft_world import World
+from k8slab.simulation.raft.invariants import InvariantBroken
+from k8slab.simulation.raft.linearizability import check_linearizable
+from k8slab.simulation.raft.run import LabRun, Violation, logs_of
+from k8slab.simulation.raft.world import World
 
 # Long enough for several elections with the slowest of clocks and the worst of luck.
 _CALM_NS: Final = 30 * SECOND

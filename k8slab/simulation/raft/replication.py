@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.errors import InputError
-from k8slab.kernels import replication as kernels
+from k8slab.kernels.raft import replication as kernels
 
 if TYPE_CHECKING:
     import pandas as pd

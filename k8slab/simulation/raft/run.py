@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 
 from k8slab.domain.raft import RaftConfig
-from k8slab.simulation.linearizability import Operation, Verdict, check_linearizable
-from k8slab.simulation.raft_faults import MS, Request, Schedule
-from k8slab.simulation.raft_world import Record, World
+from k8slab.simulation.raft.faults import MS, Request, Schedule
+from k8slab.simulation.raft.linearizability import Operation, Verdict, check_linearizable
+from k8slab.simulation.raft.world import Record, World
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.analysis.raft_plots import LabPlots
+    from k8slab.analysis.raft.plots import LabPlots
 
 
 @dataclass(frozen=True)
@@ -78,7 +78,7 @@ class LabRun:
     @property
     def plot(self) -> LabPlots:
         """Its pictures: `run.plot.timeline()` and others."""
-        from k8slab.analysis.raft_plots import LabPlots
+        from k8slab.analysis.raft.plots import LabPlots
 
         return LabPlots(self)
 

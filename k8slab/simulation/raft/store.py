@@ -241,7 +241,7 @@ class StoreRun:
             # Alone it stands for election at once, and has to write that down.
             low, high = store.ns_range("fsync")
             return [float(time) / _MS for time in self._faults.uniform(low, high, 64)]
-        from k8slab.simulation.elections import ElectionSetup, run_elections
+        from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 
         patience, disk = store.ns("election_timeout") / _MS, sum(store.ns_range("fsync")) / 2 / _MS
         low, high = store.ns_range("network")

@@ -15,9 +15,7 @@ from typing import Any, Final, NamedTuple
 from k8slab.domain.raft import HardState, Membership, MembershipChange, Message, Raft, RaftConfig, Ready, Snapshot
 from k8slab.domain.raft.store import MemoryLogStore
 from k8slab.errors import InputError
-from k8slab.simulation.dice import Dice
-from k8slab.simulation.linearizability import Operation
-from k8slab.simulation.raft_faults import (
+from k8slab.simulation.raft.faults import (
     LEADER,
     MS,
     Action,
@@ -34,8 +32,10 @@ from k8slab.simulation.raft_faults import (
     SlowDisk,
     Transfer,
 )
-from k8slab.simulation.raft_invariants import Invariants
-from k8slab.simulation.raft_machine import Command, KeyValueMachine, Values
+from k8slab.simulation.raft.invariants import Invariants
+from k8slab.simulation.raft.linearizability import Operation
+from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.state_machine import Command, KeyValueMachine, Values
 
 _RETRY_NS: Final = 400 * MS
 

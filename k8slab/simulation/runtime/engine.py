@@ -8,11 +8,11 @@ from functools import partial
 
 import numpy as np
 
-from k8slab.application.calendar import Calendar
-from k8slab.application.event_log import EventLog
-from k8slab.application.preemptor import WORKLOAD
-from k8slab.application.scheduling_controller import PlacerPort, SchedulingController
-from k8slab.application.workload_controller import WorkloadController, WorkloadSpec
+from k8slab.application.runtime.calendar import Calendar
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.application.scheduling.controller import PlacerPort, SchedulingController
+from k8slab.application.scheduling.preemptor import WORKLOAD
+from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects, Service
@@ -26,16 +26,16 @@ from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import gpu_feasible, gpu_filters
-from k8slab.policies.player import Player
+from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.routed_placer import RoutedPlacer
 from k8slab.policies.plugins import Mask, PodTopologySpread
-from k8slab.policies.routed_placer import RoutedPlacer
 from k8slab.policies.routing import RoutedPolicy
-from k8slab.simulation.arriving import Arrivals
 from k8slab.simulation.distributions import as_distribution
-from k8slab.simulation.kubelets import Kubelets
-from k8slab.simulation.stretch import PlayerPort, Stretch
-from k8slab.simulation.usage import PodUsage, Usage
-from k8slab.simulation.workloads import (
+from k8slab.simulation.runtime.fast_forward import PlayerPort, Stretch
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.arrival_controller import Arrivals
+from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.specs import (
     DaemonSet,
     Deployment,
     Job,
@@ -45,7 +45,7 @@ from k8slab.simulation.workloads import (
     initial_pods,
     pods_by_scheduler,
 )
-from k8slab.simulation.world import World
+from k8slab.simulation.workloads.usage import PodUsage, Usage
 from k8slab.state.cluster_state import ClusterState
 from k8slab.units import amount, duration_ns
 

@@ -8,15 +8,15 @@ from typing import Final, Protocol, runtime_checkable
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.calendar import FarSighted
-from k8slab.application.scheduling_controller import SchedulingController, Waiting
-from k8slab.application.workload_controller import WorkloadController
+from k8slab.application.runtime.calendar import FarSighted
+from k8slab.application.scheduling.controller import SchedulingController, Waiting
+from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.columns import Ints, with_room
 from k8slab.domain.devices import asked_units, counts_devices
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.kernels.course_columns import (
+from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
     JOINED,
@@ -29,9 +29,9 @@ from k8slab.kernels.course_columns import (
     Pods,
     Rounds,
 )
-from k8slab.simulation.arriving import Arrivals
-from k8slab.simulation.cloud import Cloud, Joining
-from k8slab.simulation.kubelets import Kubelets
+from k8slab.simulation.node_autoscaling.cloud import Cloud, Joining
+from k8slab.simulation.workloads.arrival_controller import Arrivals
+from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state import VERBS, ClusterState
 
 # The state's codes of what a course tells.
@@ -43,7 +43,7 @@ MOST: Final = 4096
 
 @runtime_checkable
 class PlayerPort(Protocol):
-    """A placer that can live through comings, waits and goings: k8slab.policies.player.Player."""
+    """A placer that can live through comings, waits and goings: k8slab.policies.incremental.indexed_placer.Player."""
 
     def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
         """What comes of a course; None where that can't be told ahead. templates : of the nodes that join

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.event_log import EventLog
+from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema

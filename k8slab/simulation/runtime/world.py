@@ -6,16 +6,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from k8slab.application.calendar import Calendar
-from k8slab.application.event_log import EventLog
-from k8slab.application.scheduling_controller import SchedulingController
-from k8slab.application.workload_controller import WorkloadController
+from k8slab.application.runtime.calendar import Calendar
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.application.scheduling.controller import SchedulingController
+from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.cluster import Cluster
 from k8slab.domain.columns import Ints
 from k8slab.domain.streams import Streams
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.simulation.kubelets import Kubelets
-from k8slab.simulation.usage import PodUsage
+from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state.cluster_state import ClusterState
 
 if TYPE_CHECKING:

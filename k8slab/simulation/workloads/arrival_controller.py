@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.application.admission import Admission
-from k8slab.application.calendar import Rank
+from k8slab.application.admission.controller import Admission
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort
 

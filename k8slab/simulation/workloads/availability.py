@@ -10,7 +10,7 @@ from k8slab.domain.columns import NEVER, Ints
 from k8slab.state import VERBS
 
 if TYPE_CHECKING:
-    from k8slab.simulation.world import World
+    from k8slab.simulation.runtime.world import World
 
 _V: Final = {verb: code for code, verb in enumerate(VERBS)}
 _BEGINS: Final = ("BOUND", "RESTARTED", "READY")

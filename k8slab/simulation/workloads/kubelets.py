@@ -9,11 +9,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.calendar import Rank
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.simulation.timers import Timers
+from k8slab.simulation.runtime.timers import Timers
 from k8slab.state.tables import Column
 
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)

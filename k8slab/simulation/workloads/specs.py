@@ -11,14 +11,14 @@ from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_parsing import describe, describe_type
-from k8slab.domain.moving import SCHEDULER_NAME
+from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
-from k8slab.simulation.arrivals import ArrivalProcess
 from k8slab.simulation.distributions import Distribution, Span, as_distribution
-from k8slab.simulation.usage import Load, Usage
+from k8slab.simulation.workloads.arrivals import ArrivalProcess
+from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import Quantity, amount, duration_ns
 
 

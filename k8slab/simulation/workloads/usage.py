@@ -15,7 +15,7 @@ from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.kernels.horizontal_columns import Sources
+from k8slab.kernels.pod_autoscaling.horizontal_columns import Sources
 from k8slab.simulation.distributions import Span
 from k8slab.state.tables import Rows2D
 from k8slab.units import Quantity, cpu_milli, duration_ns
@@ -131,7 +131,7 @@ class PodUsage:
 
     def full(self, pod_rows: Ints, resource: int) -> Ints:
         """int64[n]: what each of these pods uses of a resource while its containers run, by its own share."""
-        from k8slab.kernels.pod_usage import full_use
+        from k8slab.kernels.pod_autoscaling.pod_usage import full_use
 
         state, used = self._state, np.empty(len(pod_rows), dtype=np.int64)
         full_use(pod_rows, resource, state.pod_request, self._described.view, self._share.view, state.pod_owner, used)
@@ -150,7 +150,7 @@ class PodUsage:
 
     def of(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
         """int64[C, n]: what these pods use now of each of these resources."""
-        from k8slab.kernels.pod_usage import use_of_pods
+        from k8slab.kernels.pod_autoscaling.pod_usage import use_of_pods
 
         state = self._state
         used, owner = np.empty((len(resources), len(pod_rows)), dtype=np.int64), state.pod_owner[pod_rows]
@@ -174,7 +174,7 @@ class PodUsage:
 
     def _each(self, now_ns: int) -> Ints:
         """int64[owners]: milli-CPU that each ready pod of a workload has of its load; -1 for one without."""
-        from k8slab.kernels.pod_usage import share_loads
+        from k8slab.kernels.pod_autoscaling.pod_usage import share_loads
 
         each = np.empty(len(self._load_of), dtype=np.int64)
         if len(each):

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.analysis.gpu import class_bars, failure_bars, gpu_classes, gpu_curve, gpu_curves, gpu_failures
+from k8slab.analysis.fgd.gpu import class_bars, failure_bars, gpu_classes, gpu_curve, gpu_curves, gpu_failures
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.fgd_run import run_fgd
-from k8slab.experiments.fgd_trace import read_trace
+from k8slab.experiments.fgd.run import run_fgd
+from k8slab.experiments.fgd.trace import read_trace
 from tests.support.gpu_inputs import cluster_of, workload_of
 
 

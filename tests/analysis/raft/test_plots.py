@@ -13,7 +13,7 @@ from matplotlib.colors import to_hex
 from matplotlib.patches import Rectangle
 
 from k8slab import raft
-from k8slab.analysis.raft_plots import ROLE_COLORS, distribution_plot, log_picture
+from k8slab.analysis.raft.plots import ROLE_COLORS, distribution_plot, log_picture
 from k8slab.errors import InputError, UnknownName
 
 MS = raft.MS

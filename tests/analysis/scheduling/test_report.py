@@ -12,9 +12,9 @@ import matplotlib.pyplot as plt
 import pytest
 
 import k8slab
-from k8slab.analysis.report import render
+from k8slab.analysis.scheduling.report import render
 from k8slab.errors import OutputError
-from k8slab.experiments.comparison import Comparison
+from k8slab.experiments.scheduling.comparison import Comparison
 
 _VOID = {"meta", "img", "br", "link", "input", "hr"}
 
@@ -182,7 +182,7 @@ def test_openb_is_loaded_by_its_name() -> None:
 def test_many_policies_get_a_panel_each_the_fullest_first(comparison: Comparison) -> None:
     from matplotlib.figure import Figure
 
-    from k8slab.analysis.comparisons import allocation_panels
+    from k8slab.analysis.scheduling.comparison_plots import allocation_panels
 
     figure = Figure(layout="constrained")
     allocation_panels(comparison, figure.subplots())

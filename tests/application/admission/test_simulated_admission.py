@@ -22,10 +22,10 @@ from k8slab.simulation import (
     Poisson,
     Quota,
 )
-from k8slab.simulation.autoscalers import HorizontalAutoscaler
-from k8slab.simulation.faults import ListedFailures
-from k8slab.simulation.usage import Load
-from tests.strategies import at_least
+from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from k8slab.simulation.workloads.usage import Load
+from tests.support.strategies import at_least
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=6, seed=0)
 ONE = {"cpu": "1", "memory": "1Gi"}

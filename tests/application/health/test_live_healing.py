@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from k8slab.application.disruption_budgets import Budget
-from k8slab.application.health_monitor import HealthMonitor
-from k8slab.application.self_healer import SelfHealer
-from k8slab.domain.detectors import PhiAccrual
-from k8slab.domain.disruption import BudgetSpec
+from k8slab.application.disruption.budgets import Budget
+from k8slab.application.health.monitor import HealthMonitor
+from k8slab.application.health.self_healer import SelfHealer
+from k8slab.domain.disruption.budgets import BudgetSpec
+from k8slab.domain.health.detectors import PhiAccrual
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase
 from k8slab.domain.pod_spec import Requirement

@@ -7,14 +7,14 @@ import pytest
 
 from k8slab import KubernetesOrchestrator, NodeState
 from k8slab.domain.columns import NEVER
-from k8slab.domain.detectors import FixedTimeout
+from k8slab.domain.health.detectors import FixedTimeout
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.instants import from_ns
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.errors import StateConflict, UnknownName
 from k8slab.infrastructure import VirtualClock
-from tests.repositories import pod
+from tests.support.repositories import pod
 
 START_NS = 1_700_000_000 * S
 

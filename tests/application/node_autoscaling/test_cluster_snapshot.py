@@ -9,7 +9,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.kernels.cluster_snapshot import (
+from k8slab.kernels.node_autoscaling.cluster_snapshot import (
     ABSENT,
     CORDONED,
     MOVES,

@@ -9,21 +9,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.application.fits import Fits
-from k8slab.application.karpenter.fleet import Fleet
-from k8slab.application.karpenter.pools import Offerings, Pool
-from k8slab.application.karpenter.trial import COMING, TrialScheduler
-from k8slab.application.node_provider import ManagedGroup
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings, Pool
+from k8slab.application.node_autoscaling.karpenter.simulation import COMING, TrialScheduler
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.domain.columns import Codes, Taint, Toleration
-from k8slab.domain.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.policies import policy
-from k8slab.policies.trying import filters_only
+from k8slab.policies.trial_placement import filters_only
 from k8slab.state import ClusterState
-from tests.naive_karpenter import MOVING, PENDING, Problem, Wish, scheduled
-from tests.strategies import examples
+from tests.reference.naive_karpenter import MOVING, PENDING, Problem, Wish, scheduled
+from tests.support.strategies import examples
 
 SLOW, SLOWLY = Taint("slow", effect="PreferNoSchedule"), Toleration("slow", "Exists")
 KEYS = {"host": HOSTNAME, "zone": ZONE}

@@ -7,9 +7,12 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from k8slab.application.event_log import EventLog
-from k8slab.application.horizontal_scaler import HorizontalScaler, ScaledWorkload
-from k8slab.domain.autoscaling.values import (
+from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS as S
+from k8slab.domain.models import POD_PHASES, PodPhase
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     HorizontalPodAutoscaler,
     HpaConfig,
     MetricSpec,
@@ -18,14 +21,11 @@ from k8slab.domain.autoscaling.values import (
     ScalingRules,
     with_defaults,
 )
-from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.infrastructure import VirtualClock
 from k8slab.state import ClusterState
-from tests.strategies import at_least, examples
+from tests.support.strategies import at_least, examples
 
 SCHEMA = ResourceSchema.of({})
 FAILED = POD_PHASES.index(PodPhase.FAILED)

@@ -6,12 +6,12 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.vertical_autoscaler import by_urgency, misfits
+from k8slab.application.pod_autoscaling.vertical_autoscaler import by_urgency, misfits
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import policy
-from k8slab.policies.placer import Placer
-from k8slab.policies.player import Player
+from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.placer import Placer
 from k8slab.simulation import (
     Deployment,
     HorizontalAutoscaler,
@@ -23,8 +23,8 @@ from k8slab.simulation import (
     Usage,
     VerticalAutoscaler,
 )
-from k8slab.simulation.faults import OomKills
-from k8slab.simulation.health import DisruptionBudget, Health
+from k8slab.simulation.health.faults import OomKills
+from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.state import ClusterState
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=6, seed=0)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from k8slab.application.calendar import Calendar, Rank, Ticks
-from k8slab.application.event_log import EventLog
+from k8slab.application.runtime.calendar import Calendar, Rank, Ticks
+from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.columns import NEVER
 from k8slab.domain.run_tables import TABLES
 from k8slab.domain.streams import Streams

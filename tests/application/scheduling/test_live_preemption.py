@@ -6,8 +6,8 @@ import pytest
 
 from k8slab import Cluster, KubernetesOrchestrator, PodPhase, Simulation, Workload
 from k8slab.infrastructure import VirtualClock
-from tests.orchestrators import Trio
-from tests.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
+from tests.support.orchestrators import Trio
+from tests.support.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
 
 BEGIN = 1_700_000_000 * 10**9
 BIG = {"cpu_request": 14.0, "memory_request": 100.0}

@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.event_log import EventLog
-from k8slab.application.scheduling_controller import SchedulingController
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.application.scheduling.controller import SchedulingController
 from k8slab.domain.api_objects import ApiObjects, Service
 from k8slab.domain.columns import Codes, Ints
 from k8slab.domain.instants import SECOND_NS
@@ -18,7 +18,7 @@ from k8slab.domain.pod_spec import Requirement, SpreadConstraint
 from k8slab.policies import Policy, policy
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.simulation import Deployment, Job
-from tests.players import MostFree
+from tests.support.simple_placer import MostFree
 
 KUBE = policy("kube-default")
 WEB = {"app": "web"}

@@ -7,14 +7,14 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload
 from k8slab.application import SchedulingQueue
-from k8slab.application.preemptor import Preemptor
-from k8slab.application.queued_scheduler import QueuedScheduler
+from k8slab.application.scheduling.preemptor import Preemptor
+from k8slab.application.scheduling.queued_scheduler import QueuedScheduler
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.policies import policy
 from k8slab.simulation import DaemonSet, Deployment, Job, ListedFailures
-from k8slab.simulation.health import DisruptionBudget, Health
-from tests.strategies import examples
+from k8slab.simulation.health.specs import DisruptionBudget, Health
+from tests.support.strategies import examples
 
 S = 10**9
 KUBE = policy("kube-default").with_ties("lowest")

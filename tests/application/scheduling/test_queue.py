@@ -16,7 +16,7 @@ from k8slab.domain.columns import Taint, Toleration
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import HostPort, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.ports import SchedulingQueuePort
-from k8slab.domain.queueing import (
+from k8slab.domain.scheduling.queueing import (
     Backoff,
     NodeAdded,
     NodeDeleted,
@@ -33,7 +33,7 @@ from k8slab.domain.queueing import (
 )
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
-from tests.naive_queue import NaiveQueue
+from tests.reference.naive_queue import NaiveQueue
 
 FIT = ("NodeResourcesFit",)
 ROOM = NodeAdded(NodeInfo("new", allocatable={"cpu": 8000, "pods": 10}))

@@ -15,15 +15,25 @@ from hypothesis import strategies as st
 
 from k8slab import filter_plugin, policy, policy_from_configuration
 from k8slab.analysis.frames import check_frame
-from k8slab.application import QueuedScheduler, SchedulingQueue, queued_scheduler
+from k8slab.application import QueuedScheduler, SchedulingQueue
+from k8slab.application.scheduling import queued_scheduler
 from k8slab.domain.api_objects import ApiObjects, DisruptionBudget, Service
 from k8slab.domain.columns import LEAVING, Codes, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.pod_spec import HOSTNAME, HostPort, NodeTerm, PodSpec, PodTerm, Requirement
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.queueing import Event, NodeAdded, NodeDeleted, NodeUpdated, PodAdded, PodDeleted, PodInfo, PodUpdated
 from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.scheduling.queueing import (
+    Event,
+    NodeAdded,
+    NodeDeleted,
+    NodeUpdated,
+    PodAdded,
+    PodDeleted,
+    PodInfo,
+    PodUpdated,
+)
 from k8slab.errors import InputError, NotEnoughCapacity, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
 from k8slab.state import ClusterState

@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import k8slab
-from k8slab.application.stateful_sets import Member, next_step
+from k8slab.application.workloads.stateful_sets import Member, next_step
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import DisruptionBudget, Drain, Health, StatefulSet
-from k8slab.simulation.faults import ListedFailures
+from k8slab.simulation.health.faults import ListedFailures
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=4, zones=2, seed=0)
 ONE = {"cpu": "1", "memory": "1Gi"}

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from k8slab import Cluster, Workload, read_inputs, schedule
 from k8slab.cli import app
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.scenario import parse_scenario
+from k8slab.experiments.runtime.scenario import parse_scenario
 from tests.support.paths import SHARED
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")

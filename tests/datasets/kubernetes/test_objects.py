@@ -18,7 +18,7 @@ from k8slab.datasets import ZONE
 from k8slab.datasets.json_values import from_json, to_json
 from k8slab.domain.api_objects import NOTHING, ApiObjects, Controller, DisruptionBudget, Service
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes
-from k8slab.domain.disruption import BudgetSpec
+from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import (
     PLAIN,
     Adjustment,
@@ -33,13 +33,13 @@ from k8slab.domain.pod_spec import (
 )
 from k8slab.domain.selectors import node_terms_mask, selects
 from k8slab.errors import InputError, InputWarning, OutputError
-from tests.kube.filters import Constraint
-from tests.kube.objects import PREFERRED, REQUIRED, node_selector_matches, requirements, selector_matches
-from tests.kube.objects import Cluster as TwinCluster
-from tests.kube.objects import Pod as TwinPod
-from tests.strategies import at_least
+from tests.reference.kube.filters import Constraint
+from tests.reference.kube.objects import PREFERRED, REQUIRED, node_selector_matches, requirements, selector_matches
+from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Pod as TwinPod
 from tests.support.dumps import changed, container, dump, node, pod
 from tests.support.paths import SHARED
+from tests.support.strategies import at_least
 
 # test_manifests.py checks the notices.
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")

@@ -9,7 +9,7 @@ import pytest
 
 from k8slab import Cluster, Workload
 from k8slab.errors import InputError, InputWarning, OutputError
-from k8slab.simulation.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 NAMES = ["=1+1", "'=x", "+a", "-b", "@c", "\td", "-5", " e ", "#1", "---", "pod", 'a,"b"\nc', "Total"]
 

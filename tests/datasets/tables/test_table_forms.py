@@ -9,7 +9,7 @@ from k8slab import Cluster, Workload
 from k8slab.datasets import openb, swf
 from k8slab.errors import InputError, InputWarning
 from k8slab.files import text
-from k8slab.simulation.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 GIB = 2**30
 NODES = "node,cpu,memory\nash,2.5,16Gi\nbjörk,4,8Gi\n"

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.application.disruption_budgets import Budget, DisruptionBudgets
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.domain.columns import Codes
-from k8slab.domain.disruption import (
+from k8slab.domain.disruption.budgets import (
     DISRUPTED_POD_TIMEOUT_NS,
     BudgetPod,
     BudgetSpec,

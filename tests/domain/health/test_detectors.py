@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual, suspected
+from k8slab.domain.health.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual, suspected
+from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeSight
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_lifecycle.heartbeats import NodeMonitor, NodeSight
 from k8slab.errors import InputError, PluginError
 
 MS = 10**6

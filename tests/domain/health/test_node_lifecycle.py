@@ -7,15 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.application.calendar import Calendar
-from k8slab.application.event_log import EventLog
-from k8slab.application.evictor import Evictor
-from k8slab.application.node_lifecycle import UNKNOWN, NodeLifecycleController
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.node_lifecycle import UNKNOWN, NodeLifecycleController
+from k8slab.application.runtime.calendar import Calendar
+from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.columns import Codes, Taint, Toleration
-from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.node_lifecycle.eviction_queue import EvictionQueue, TokenBucket
-from k8slab.domain.node_lifecycle.heartbeats import NodeMonitor, NodeSight
-from k8slab.domain.node_lifecycle.node_taints import (
+from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue, TokenBucket
+from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeSight
+from k8slab.domain.health.node_lifecycle.node_taints import (
     NOT_READY,
     UNREACHABLE,
     UNSCHEDULABLE,
@@ -23,14 +22,22 @@ from k8slab.domain.node_lifecycle.node_taints import (
     no_execute_taints,
     no_schedule_taints,
 )
-from k8slab.domain.node_lifecycle.taint_eviction import (
+from k8slab.domain.health.node_lifecycle.taint_eviction import (
     EvictionTimer,
     TimedToleration,
     default_tolerations,
     eviction_timer,
     min_toleration_seconds,
 )
-from k8slab.domain.node_lifecycle.zones import DisruptionStep, EvictionRates, ZoneState, disrupt, zone_key, zone_state
+from k8slab.domain.health.node_lifecycle.zones import (
+    DisruptionStep,
+    EvictionRates,
+    ZoneState,
+    disrupt,
+    zone_key,
+    zone_state,
+)
+from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.columns import NEVER
+from k8slab.domain.health.probe_times import Life, Probes, Verdicts, verdicts
+from k8slab.domain.health.probes import Probe, ProbeKind, ProbeResult, ProbeWorker, Sight, step
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.probe_times import Life, Probes, Verdicts, verdicts
-from k8slab.domain.probes import Probe, ProbeKind, ProbeResult, ProbeWorker, Sight, step
 from k8slab.errors import InputError
 
 HORIZON = 400

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from k8slab.domain.health.probes import Probe, ProbedContainer, ProbeKind, ProbeResult, ProbeWorker, Sight, step
+from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, ContainerState, restart_after_exit, restarts
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.probes import Probe, ProbedContainer, ProbeKind, ProbeResult, ProbeWorker, Sight, step
-from k8slab.domain.restart_backoff import Backoff, BackoffEntry, ContainerState, restart_after_exit, restarts
 from k8slab.errors import InputError, UnknownName
 
 LIVENESS, READINESS, STARTUP = ProbeKind.LIVENESS, ProbeKind.READINESS, ProbeKind.STARTUP

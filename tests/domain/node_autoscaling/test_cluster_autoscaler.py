@@ -12,11 +12,23 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab import ClusterState
-from k8slab.domain.cluster_autoscaler import expanders
-from k8slab.domain.cluster_autoscaler.deletion_budget import AtomicGroup, DeletionBudget, GroupNodes, crop_to_budget
-from k8slab.domain.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate, fastpath_group
-from k8slab.domain.cluster_autoscaler.expanders import Chain, ExpansionOption, Pricing
-from k8slab.domain.cluster_autoscaler.limiter import (
+from k8slab.domain.columns import Codes
+from k8slab.domain.instants import SECOND_NS as S
+from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
+from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
+    AtomicGroup,
+    DeletionBudget,
+    GroupNodes,
+    crop_to_budget,
+)
+from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import (
+    PodGroup,
+    decreasing_order,
+    estimate,
+    fastpath_group,
+)
+from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Chain, ExpansionOption, Pricing
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import (
     EstimationLimiter,
     GroupSize,
     Threshold,
@@ -24,7 +36,7 @@ from k8slab.domain.cluster_autoscaler.limiter import (
     min_limit,
     similar_groups_limit,
 )
-from k8slab.domain.cluster_autoscaler.scale_down import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
     Candidate,
     EligibilityConfig,
     GroupState,
@@ -34,20 +46,24 @@ from k8slab.domain.cluster_autoscaler.scale_down import (
     removable,
     removable_at,
 )
-from k8slab.domain.cluster_autoscaler.snapshot import HOSTNAME, NodeShape, PodShape, Snapshot, TopologySpread
-from k8slab.domain.cluster_autoscaler.utilization import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import (
+    HOSTNAME,
+    NodeShape,
+    PodShape,
+    Snapshot,
+    TopologySpread,
+)
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
     InitContainer,
     NodePod,
     Skipped,
     node_utilization,
     resource_utilization,
 )
-from k8slab.domain.columns import Codes
-from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import PodSpec, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.policies.trying import filters_only, pack_by_policy
+from k8slab.policies.trial_placement import filters_only, pack_by_policy
 
 ZONE = "zone"
 BIG = NodeShape(1000, 1000, 10, {ZONE: "new"})

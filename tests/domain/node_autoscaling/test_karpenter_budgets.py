@@ -9,9 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.karpenter.budgets import UNLIMITED, ActiveBudget, NodeBudget, allowed_for
-from k8slab.domain.karpenter.cron import Cron
-from k8slab.domain.karpenter.disruption_cost import Move, approves, balanced_score, eviction_cost, node_cost
+from k8slab.domain.node_autoscaling.karpenter.budgets import UNLIMITED, ActiveBudget, NodeBudget, allowed_for
+from k8slab.domain.node_autoscaling.karpenter.cron import Cron
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import (
+    Move,
+    approves,
+    balanced_score,
+    eviction_cost,
+    node_cost,
+)
 from k8slab.errors import InputError
 
 NOON = datetime(2000, 6, 15, 12, 30, 30, tzinfo=UTC)  # a Thursday

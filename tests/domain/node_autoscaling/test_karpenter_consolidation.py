@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.application.karpenter import relational, trial
-from k8slab.application.karpenter.reasons import Reasons
-from k8slab.domain.karpenter.batching import BatchWindow
-from k8slab.domain.karpenter.budgets import NodeBudget
-from k8slab.domain.karpenter.consolidation import (
+from k8slab.application.node_autoscaling.karpenter import plugin_simulation, simulation
+from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.domain.node_autoscaling.karpenter.batching import BatchWindow
+from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
+from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     SPOT_TYPES,
     candidate_order,
     cheaper_options,
@@ -23,10 +23,10 @@ from k8slab.domain.karpenter.consolidation import (
     spot_options,
     within_budgets,
 )
-from k8slab.domain.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.kernels import claims
+from k8slab.kernels.node_autoscaling import node_claims
 
 
 @given(st.lists(st.integers(0, 40), min_size=1, max_size=30), st.integers(0, 5), st.integers(0, 8))
@@ -223,6 +223,6 @@ def test_the_order_in_which_preferences_are_given_up():
 
 def test_the_loop_and_the_kernels_mean_the_same():
     for name in ("DELETE", "REPLACE", "NO_ROOM", "TOO_MANY", "NOT_YET", "TOO_DEAR"):
-        assert getattr(trial, name) == getattr(claims, name), name
+        assert getattr(simulation, name) == getattr(node_claims, name), name
     for name in ("PENDING", "LEAVING", "MOVING", "STUCK", "MANY", "UPCOMING"):
-        assert getattr(relational, name) == getattr(claims, name), name
+        assert getattr(plugin_simulation, name) == getattr(node_claims, name), name

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.autoscaling.horizontal import Condition, HpaMemory, ScaleTarget, decide, settle
-from k8slab.domain.autoscaling.pod_groups import group_pods, request_of
-from k8slab.domain.autoscaling.proposals import (
+from k8slab.domain.instants import SECOND_NS as S
+from k8slab.domain.pod_autoscaling.horizontal.pod_groups import group_pods, request_of
+from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     average_proposal,
     per_pod_proposal,
     usage_ratio,
@@ -18,9 +18,17 @@ from k8slab.domain.autoscaling.proposals import (
     utilization_ratio,
     value_proposal,
 )
-from k8slab.domain.autoscaling.rates import ScaleEvent, clamp, limit_rate, scale_down_limit, scale_up_limit, store_event
-from k8slab.domain.autoscaling.recommendations import Recommendation, stabilize, stabilize_with_behavior
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.pod_autoscaling.horizontal.rates import (
+    ScaleEvent,
+    clamp,
+    limit_rate,
+    scale_down_limit,
+    scale_up_limit,
+    store_event,
+)
+from k8slab.domain.pod_autoscaling.horizontal.recommendations import Recommendation, stabilize, stabilize_with_behavior
+from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition, HpaMemory, ScaleTarget, decide, settle
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     MAX_INT32,
     MAX_INT64,
     HorizontalPodAutoscaler,
@@ -36,7 +44,6 @@ from k8slab.domain.autoscaling.values import (
     Tolerance,
     with_defaults,
 )
-from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, UnknownName
 
 AGO = -(10**6) * S

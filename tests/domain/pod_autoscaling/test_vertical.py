@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.vertical.estimates import (
+from k8slab.domain.pod_autoscaling.vertical.estimates import (
     MAX_AMOUNT,
     Amounts,
     History,
@@ -22,7 +22,7 @@ from k8slab.domain.vertical.estimates import (
     with_confidence,
     with_margin,
 )
-from k8slab.domain.vertical.histogram import (
+from k8slab.domain.pod_autoscaling.vertical.histogram import (
     CPU_CORES,
     MEMORY_BYTES,
     DecayingHistogram,

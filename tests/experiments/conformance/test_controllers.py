@@ -7,10 +7,10 @@ import json
 import pytest
 
 from k8slab.errors import InputError
-from k8slab.experiments.conform_controllers import KINDS, ControllersSuite
-from k8slab.experiments.conform_controllers.absent import filled
-from k8slab.experiments.conform_controllers.compare import differences
-from k8slab.experiments.conformance import Case, conform
+from k8slab.experiments.conformance.controllers import KINDS, ControllersSuite
+from k8slab.experiments.conformance.controllers.compare import differences
+from k8slab.experiments.conformance.controllers.defaults import filled
+from k8slab.experiments.conformance.runner import Case, conform
 from tests.support.paths import SHARED
 
 RECORDED = SHARED / "conformance" / "controllers"

@@ -20,8 +20,8 @@ from k8slab.analysis.conformance_report import render
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
-from k8slab.experiments.conform_kube_scheduler import KubeScheduler, actual
-from k8slab.experiments.conformance import (
+from k8slab.experiments.conformance.kube_scheduler import KubeScheduler, actual
+from k8slab.experiments.conformance.runner import (
     Case,
     Conformance,
     Difference,
@@ -32,7 +32,7 @@ from k8slab.experiments.conformance import (
     suite,
     suite_names,
 )
-from tests.kube.scenario import differences, expectation
+from tests.reference.kube.scenario import differences, expectation
 from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
@@ -644,8 +644,8 @@ def test_help_is_a_manual_page() -> None:
 
 def test_loading_the_runner_loads_no_suite_and_nothing_heavy() -> None:
     code = (
-        "import sys, k8slab.experiments.conformance\n"
-        "loaded = {'numba', 'pandas', 'matplotlib', 'scipy', 'k8slab.experiments.conform_kube_scheduler'}\n"
+        "import sys, k8slab.experiments.conformance.runner\n"
+        "loaded = {'numba', 'pandas', 'matplotlib', 'scipy', 'k8slab.experiments.conformance.kube_scheduler'}\n"
         "assert not loaded & set(sys.modules), loaded & set(sys.modules)"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=240)

@@ -10,9 +10,7 @@ import pytest
 
 from k8slab.domain.raft import Raft
 from k8slab.errors import InputError
-from k8slab.experiments.conform_raft import RaftSuite
-from k8slab.experiments.conformance import Case, conform, suite
-from k8slab.experiments.raft_conformance.codec import (
+from k8slab.experiments.conformance.raft.codec import (
     force,
     message_in,
     message_out,
@@ -21,7 +19,9 @@ from k8slab.experiments.raft_conformance.codec import (
     state_in,
     state_out,
 )
-from k8slab.experiments.raft_conformance.member import deliver
+from k8slab.experiments.conformance.raft.member import deliver
+from k8slab.experiments.conformance.raft.suite import RaftSuite
+from k8slab.experiments.conformance.runner import Case, conform, suite
 from tests.support.paths import SHARED
 
 RECORDED = SHARED / "conformance" / "raft"

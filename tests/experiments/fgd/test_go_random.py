@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.errors import InputError
-from k8slab.experiments import go_random
-from k8slab.experiments.go_random import GoRandom
-from k8slab.kernels import gpu
+from k8slab.experiments.fgd import go_random
+from k8slab.experiments.fgd.go_random import GoRandom
+from k8slab.kernels.scheduling import gpu
 
 
 def test_the_first_values_of_seed_42():

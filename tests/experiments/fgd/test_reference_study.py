@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from k8slab.experiments.fgd_run import curves, run_fgd
-from k8slab.experiments.fgd_trace import TRACES, read_trace
-from tests import naive_fgd_study as twin
+from k8slab.experiments.fgd.run import curves, run_fgd
+from k8slab.experiments.fgd.trace import TRACES, read_trace
+from tests.reference import naive_fgd_study as twin
 from tests.support.paths import SHARED
 
 DATA = SHARED / "data" / "openb"

@@ -11,13 +11,13 @@ import pandas as pd
 import pytest
 from typer.testing import CliRunner
 
-from k8slab.analysis import reproduction as pictures
+from k8slab.analysis.fgd import reproduction as pictures
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
-from k8slab.experiments import reproduce
-from k8slab.experiments.fgd_run import POLICIES
-from k8slab.experiments.reproduce import JOURNAL, reproduce_fgd
-from k8slab.experiments.reproduction import CURVES
+from k8slab.experiments.fgd import reproduce
+from k8slab.experiments.fgd.reproduce import JOURNAL, reproduce_fgd
+from k8slab.experiments.fgd.reproduction import CURVES
+from k8slab.experiments.fgd.run import POLICIES
 
 COLUMNS = [
     "trace", "policy", "seed", "alloc_100", "alloc_130", "frag_amount_50", "frag_amount_100", "frag_amount_130",
@@ -318,7 +318,7 @@ def test_a_killed_process_loses_the_runs_in_flight_alone(folder, tmp_path, made)
 
 
 def test_the_command_without_data_says_that_it_is_not_the_trace(tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.reproduction.picture", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.analysis.fgd.reproduction.picture", lambda *_: {"alt": "", "src": ""})
     ran = invoke("-p", "fgd", "--seed", "42", "--out", tmp_path / "fgd")
     assert ran.exit_code == 0, ran.output
     assert "no --data: the embedded shapes" in ran.output

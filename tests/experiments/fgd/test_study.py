@@ -7,9 +7,9 @@ import pandas as pd
 import pytest
 
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.fgd_run import POLICIES, curves, printed, run_fgd, summary
-from k8slab.experiments.fgd_trace import TRACES, read_trace
-from k8slab.kernels import gpu as kernels
+from k8slab.experiments.fgd.run import POLICIES, curves, printed, run_fgd, summary
+from k8slab.experiments.fgd.trace import TRACES, read_trace
+from k8slab.kernels.scheduling import gpu as kernels
 from tests.support.paths import SHARED
 
 DATA, PUBLISHED = SHARED / "data" / "openb", SHARED / "conformance" / "fgd"

@@ -9,7 +9,7 @@ import pytest
 import k8slab
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.backtest import METRICS, Backtest
+from k8slab.experiments.node_autoscaling.backtest import METRICS, Backtest
 from k8slab.simulation import (
     ClusterAutoscaler,
     Deployment,
@@ -20,8 +20,8 @@ from k8slab.simulation import (
     Poisson,
     VerticalAutoscaler,
 )
-from k8slab.simulation.autoscalers import HorizontalAutoscaler
-from k8slab.simulation.instance_types import cluster_of
+from k8slab.simulation.node_autoscaling.instance_types import cluster_of
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
 
 mpl.use("Agg")
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")

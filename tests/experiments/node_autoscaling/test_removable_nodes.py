@@ -15,7 +15,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.moving import moving_labels
 from k8slab.domain.api_objects import ApiObjects, DisruptionBudget
 from k8slab.domain.columns import Codes
-from k8slab.domain.moving import (
+from k8slab.domain.node_autoscaling.disruption_labels import (
     DELETION_COST,
     DO_NOT_DISRUPT,
     LOCAL_STORAGE,
@@ -25,7 +25,7 @@ from k8slab.domain.moving import (
 from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.errors import InputError
 from k8slab.state import ClusterState
-from tests.strategies import at_least, examples
+from tests.support.strategies import at_least, examples
 
 OWNED = PodSpec(owner=Owner("apps/v1", "ReplicaSet", "web"))
 

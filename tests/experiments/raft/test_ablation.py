@@ -7,12 +7,12 @@ import pytest
 
 from k8slab.domain.raft import RaftConfig
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.raft_ablation import CONDITIONS, DEFAULT, LEVELS, SWITCHES, ablate_elections
-from k8slab.simulation.dice import Dice
-from k8slab.simulation.elections import ElectionSetup, run_elections
-from k8slab.simulation.raft_faults import MS, SECOND, ClockModel, NetworkModel, Schedule
-from k8slab.simulation.raft_world import World
-from tests.samples import chance_of
+from k8slab.experiments.raft.ablation import CONDITIONS, DEFAULT, LEVELS, SWITCHES, ablate_elections
+from k8slab.simulation.raft.elections import ElectionSetup, run_elections
+from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, NetworkModel, Schedule
+from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.world import World
+from tests.support.distributions import chance_of
 
 SECONDS = 20
 

@@ -12,10 +12,10 @@ from k8slab.cli import app
 from k8slab.domain.raft import election
 from k8slab.domain.raft.timeouts import ElectionTimeouts
 from k8slab.errors import InputError, Interrupted
-from k8slab.experiments import raft_soak
-from k8slab.experiments.raft_soak import BrokenRule, Soak, play_block, soak_raft
-from k8slab.simulation.raft_faults import random_schedule, random_switches
-from k8slab.simulation.raft_lab import play as play_schedule
+from k8slab.experiments.raft import soak
+from k8slab.experiments.raft.soak import BrokenRule, Soak, play_block, soak_raft
+from k8slab.simulation.raft.faults import random_schedule, random_switches
+from k8slab.simulation.raft.lab import play as play_schedule
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_a_broken_rule_is_cut_down_and_told(votes_for_any_log):
 
 def test_the_command_says_what_came_and_leaves_with_it(monkeypatch):
     broken = BrokenRule(17, "log matching", "n1 has another entry", ("Crash(at_ns=5, member='n1')",))
-    monkeypatch.setattr(raft_soak, "play_block", lambda seeds: Soak(seeds.start, len(seeds), 9, 8, 7, 6, 0, (broken,)))
+    monkeypatch.setattr(soak, "play_block", lambda seeds: Soak(seeds.start, len(seeds), 9, 8, 7, 6, 0, (broken,)))
     run = CliRunner().invoke(app, ["raft", "soak", "--schedules", "20", "--workers", "1"])
     assert run.exit_code == 1, run.output
     assert run.output.splitlines() == [
@@ -74,7 +74,7 @@ def test_an_interrupted_soak_hands_over_what_it_played(monkeypatch):
             return play(seeds)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(raft_soak, "play_block", one_then_interrupt)
+    monkeypatch.setattr(soak, "play_block", one_then_interrupt)
     with pytest.raises(Interrupted, match=r"interrupted after 20 of 60 schedules: 20 schedules, 0 violations") as told:
         soak_raft(60, workers=1)
     assert told.value.partial.schedules == 20

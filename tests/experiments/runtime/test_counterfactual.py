@@ -12,12 +12,12 @@ from k8slab import Cluster, Simulation, Workload
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted
-from k8slab.experiments import counterfactual as module
+from k8slab.experiments.runtime import counterfactual as module
 from k8slab.experiments.statistics import bootstrap_mean
 from k8slab.simulation import Deployment, DisruptionBudget, Drain, Exponential, Health, NodeFailures, PodStream, Poisson
-from k8slab.simulation.autoscalers import HorizontalAutoscaler
 from k8slab.simulation.namespaces import Namespace, Quota
-from k8slab.simulation.usage import Load
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from k8slab.simulation.workloads.usage import Load
 
 CLUSTER = Cluster.synthetic(nodes=6, zones=2, seed=0)
 SHAPES = Workload.synthetic(pods=20, classes=3, cluster=CLUSTER, seed=0)

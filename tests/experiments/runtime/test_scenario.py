@@ -14,11 +14,11 @@ from typer.testing import CliRunner
 from k8slab import Workload
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
-from k8slab.domain.detectors import LeaseMonitor, PhiAccrual
+from k8slab.domain.health.detectors import LeaseMonitor, PhiAccrual
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.experiments.scenario import example_scenario, load_scenario
-from k8slab.experiments.simulation import Simulation
+from k8slab.experiments.runtime.scenario import example_scenario, load_scenario
+from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.simulation import Diurnal, LogNormal, Usage
 
 SCENARIO = """

@@ -13,7 +13,7 @@ from k8slab import Cluster, Simulation, Workload
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.simulation_run import Run
+from k8slab.experiments.runtime.run import Run
 from k8slab.simulation import (
     Bursts,
     DaemonSet,

@@ -20,10 +20,10 @@ from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, Interrupted, OutputError, PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import progress
-from k8slab.experiments.compare import compare, rerun
-from k8slab.experiments.comparison import Comparison
-from k8slab.experiments.orders import arrival_order
-from k8slab.kernels import _compiling
+from k8slab.experiments.scheduling.compare import compare, rerun
+from k8slab.experiments.scheduling.comparison import Comparison
+from k8slab.experiments.scheduling.orders import arrival_order
+from k8slab.kernels._numba import compile_notice
 from k8slab.policies import Policy, plugins
 from k8slab.policies.preemption import DefaultPreemption
 
@@ -667,10 +667,10 @@ def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, caps
     monkeypatch.setattr(progress, "_compiling_said", False)
     for _ in range(2):
         with progress.progress_bar("comparing", 3):
-            _compiling.tell()
-            _compiling.tell()
+            compile_notice.tell()
+            compile_notice.tell()
     assert capsys.readouterr().out == "compiling kernels for the first time (5 to 30 s, once)\n"
-    _compiling.tell()
+    compile_notice.tell()
     assert capsys.readouterr().out == ""
 
 
@@ -682,7 +682,7 @@ def test_where_no_bar_is_drawn_one_line_on_stderr_says_so(
 ) -> None:
     monkeypatch.setattr(progress, "_compiling_said", False)
     with progress.progress_bar("comparing", 3, **options):
-        _compiling.tell()
+        compile_notice.tell()
     assert capfd.readouterr() == ("", "compiling kernels for the first time (5 to 30 s, once)\n" if told else "")
 
 

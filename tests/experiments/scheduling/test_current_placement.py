@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.analysis import check_frame
-from k8slab.analysis.report import render
+from k8slab.analysis.scheduling.report import render
 from k8slab.cli import app
 from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName

@@ -16,8 +16,8 @@ from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.placement import columns
-from tests import naive
+from k8slab.experiments.scheduling.placement import columns
+from tests.reference import naive
 
 PATHS = ("tree", "scan", "stepwise")
 GPU = ResourceSchema.of(["gpu"])

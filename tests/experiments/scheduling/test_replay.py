@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab import Cluster, Workload
-from k8slab.experiments.placement import Placement
-from k8slab.experiments.retrace import Retrace
+from k8slab.experiments.scheduling.placement import Placement
+from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import gpu_policy_names, policy
-from tests.scenarios import KINDS, Object, policy_of, rarely, sequences, workload_of
-from tests.strategies import examples
 from tests.support.departures import departures
 from tests.support.gpu_cases import CASES
 from tests.support.gpu_inputs import cluster_of as gpu_cluster_of
 from tests.support.gpu_inputs import workload_of as gpu_workload_of
+from tests.support.scenarios import KINDS, Object, policy_of, rarely, sequences, workload_of
 from tests.support.snapshots import kept
+from tests.support.strategies import examples
 
 
 @st.composite

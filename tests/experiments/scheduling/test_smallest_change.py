@@ -14,15 +14,15 @@ import k8slab
 from k8slab import Cluster, Workload
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
-from k8slab.experiments import smallest_change as module
-from k8slab.experiments.constraints import Constraint
-from k8slab.experiments.placement import columns
-from k8slab.experiments.smallest_change import MOST, SmallestChange, smallest_change, smallest_change_on
+from k8slab.experiments.scheduling import smallest_change as module
+from k8slab.experiments.scheduling.constraints import Constraint
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.smallest_change import MOST, SmallestChange, smallest_change, smallest_change_on
 from k8slab.policies import Policy
 from k8slab.policies.plugins import NodeAffinity, PodTopologySpread
-from tests.kube.objects import REQUIRED
-from tests.naive_smallest_change import Json, naive_smallest_changes
-from tests.strategies import examples
+from tests.reference.kube.objects import REQUIRED
+from tests.reference.naive_smallest_change import Json, naive_smallest_changes
+from tests.support.strategies import examples
 from tests.support.unschedulable_pods import (
     APPS,
     HOSTNAME,

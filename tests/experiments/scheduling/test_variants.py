@@ -13,8 +13,8 @@ import pytest
 import k8slab
 from k8slab import Cluster, Workload, policy
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments import variants as module
 from k8slab.experiments.progress import ProgressBar
+from k8slab.experiments.scheduling import variants as module
 
 CLUSTER = Cluster.synthetic(30)
 WORKLOAD = Workload.synthetic(600, 10, cluster=CLUSTER)

@@ -7,8 +7,8 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError
-from k8slab.experiments.placement import Placement
-from k8slab.experiments.what_if import weight_flips
+from k8slab.experiments.scheduling.placement import Placement
+from k8slab.experiments.scheduling.weight_flips import weight_flips
 from tests.support.paths import SHARED
 
 FACTORS = (0.0, 0.5, 3.0)

@@ -8,15 +8,15 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.kernels import claims
-from k8slab.kernels.claims import lower_starts
-from k8slab.kernels.claims_columns import Nodes, Options, Pods
-from tests.naive_karpenter import MOVING, Problem, can_hold, scheduled
-from tests.strategies import examples
+from k8slab.kernels.node_autoscaling import node_claims
+from k8slab.kernels.node_autoscaling.node_claims import lower_starts
+from k8slab.kernels.node_autoscaling.node_claims_columns import Nodes, Options, Pods
+from tests.reference.naive_karpenter import MOVING, Problem, can_hold, scheduled
 from tests.support.refit_cases import fits as has_room_for
 from tests.support.refit_cases import shelves
+from tests.support.strategies import examples
 
-FAILED = {"STUCK": claims.STUCK, "MANY": claims.MANY, "UPCOMING": claims.UPCOMING}
+FAILED = {"STUCK": node_claims.STUCK, "MANY": node_claims.MANY, "UPCOMING": node_claims.UPCOMING}
 
 
 @st.composite
@@ -80,11 +80,11 @@ def arrays(problem, price=None):
 def test_scheduling_equals_naive(problem, strict, most, with_starts):
     pods, given_ = len(problem.pod_class), arrays(problem)
     if with_starts:
-        claims.first_rooms(*given_[:2])
+        node_claims.first_rooms(*given_[:2])
     target = np.full(pods, -1, dtype=np.int64)
     left = np.zeros((most + 1, len(problem.room)), dtype=np.bool_)
     used, count = np.zeros((most + 1, len(problem.request[0])), dtype=np.int64), np.zeros(most + 1, dtype=np.int64)
-    found = claims.schedule(
+    found = node_claims.schedule(
         np.arange(pods), strict, *given_, most, target, left, used, count
     )  # fmt: skip
     expected = scheduled(problem, range(pods), strict=strict, most=most)
@@ -117,29 +117,29 @@ def test_the_first_node_that_could_go_equals_naive(problem, data):
         queue = [pod for pod in range(pods) if home[pod] in (-1, n)]
         answer = scheduled(relieved(problem, option[n]), queue, closed=(node,), strict=True, most=1)
         if isinstance(answer, str):
-            outcomes.append({"STUCK": claims.NO_ROOM, "MANY": claims.TOO_MANY, "UPCOMING": claims.NOT_YET}[answer])
+            outcomes.append({"STUCK": node_claims.NO_ROOM, "MANY": node_claims.TOO_MANY, "UPCOMING": node_claims.NOT_YET}[answer])
             continue
         cheaper = not answer[1] or any(option_price[g] < price[n] for g in answer[1][0].options)
-        outcomes.append((claims.REPLACE if answer[1] else claims.DELETE) if cheaper else claims.TOO_DEAR)
+        outcomes.append((node_claims.REPLACE if answer[1] else node_claims.DELETE) if cheaper else node_claims.TOO_DEAR)
         if cheaper:
             expected = answer
             break
     given_ = arrays(problem, option_price)
     if data.draw(st.booleans()):
-        claims.first_rooms(*given_[:2])
+        node_claims.first_rooms(*given_[:2])
     outcome = np.zeros(len(nodes), dtype=np.int8)
     target, left = np.full(pods, -1, dtype=np.int64), np.zeros((2, options), dtype=np.bool_)
     by_node = [[pod for pod in range(pods) if home[pod] == n] for n in range(len(nodes))]
     head = np.cumsum([0, *map(len, by_node)])
     base = np.array([pod for pod in range(pods) if home[pod] < 0], dtype=np.int64)
-    found = claims.first_move(
+    found = node_claims.first_move(
         0, np.array(nodes, dtype=np.int64), np.array(price, dtype=np.float64),
         np.array(option, dtype=np.int64), head,
         np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64), base, *given_,
         outcome, target, left,
     )  # fmt: skip
     assert outcome[: len(outcomes)].tolist() == outcomes
-    assert (outcome[len(outcomes) :] == claims.UNTRIED).all()
+    assert (outcome[len(outcomes) :] == node_claims.UNTRIED).all()
     assert found == (len(nodes) if expected is None else len(outcomes) - 1)
     assert given_[1].free.tolist() == problem.free
     if expected is not None:

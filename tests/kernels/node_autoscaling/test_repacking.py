@@ -9,14 +9,14 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.domain.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate
-from k8slab.domain.cluster_autoscaler.limiter import EstimationLimiter, Threshold
-from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
-from k8slab.kernels.cluster_snapshot import ABSENT, CORDONED, OPEN, UNREADY
-from k8slab.kernels.refit import empty_each, link, pack_new
-from k8slab.kernels.scale_down import Eligibility, Nodes, still_worth_trying, worth_trying
-from tests.strategies import examples
+from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import EstimationLimiter, Threshold
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
+from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, CORDONED, OPEN, UNREADY
+from k8slab.kernels.node_autoscaling.repacking import empty_each, link, pack_new
+from k8slab.kernels.node_autoscaling.scale_down import Eligibility, Nodes, still_worth_trying, worth_trying
 from tests.support.refit_cases import fits, shelves
+from tests.support.strategies import examples
 
 
 def naive_empty(nodes, where, classes, request, allowed, free, is_open):

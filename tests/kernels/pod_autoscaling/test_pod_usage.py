@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.kernels.pod_usage import share_loads
-from k8slab.simulation.usage import Load, PodUsage, Usage
+from k8slab.kernels.pod_autoscaling.pod_usage import share_loads
+from k8slab.simulation.workloads.usage import Load, PodUsage, Usage
 from k8slab.state import ClusterState
 
 HOUR = 3600 * SECOND_NS

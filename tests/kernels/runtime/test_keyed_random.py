@@ -6,7 +6,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.simulation.pod_faults import uniform
+from k8slab.simulation.health.pod_faults import uniform
 
 WORD = 2**64 - 1
 

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.columns import NEVER
-from k8slab.kernels.timers import ends_of
-from k8slab.simulation.timers import Timers
+from k8slab.kernels.runtime.timers import ends_of
+from k8slab.simulation.runtime.timers import Timers
 
 DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integers(0, 9)), max_size=100)
 

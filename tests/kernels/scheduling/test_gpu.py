@@ -11,11 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from numba import njit
 
-from k8slab.experiments.fgd_run import _CODES, LARGEST
-from k8slab.experiments.go_random import GoRandom
-from k8slab.kernels import _jit, gpu
+from k8slab.experiments.fgd.go_random import GoRandom
+from k8slab.experiments.fgd.run import _CODES, LARGEST
+from k8slab.kernels._numba import jit
+from k8slab.kernels.scheduling import gpu
 from k8slab.policies.gpu_shapes import shapes_of, typical_of
-from tests import naive_gpu as naive
+from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS, SHAPES, pod_of
 
 policies = pytest.mark.parametrize("policy", naive.SCORES)
@@ -194,4 +195,4 @@ def test_the_kernels_here_borrow():
 
 def test_without_the_option_they_are_compiled_all_the_same(monkeypatch):
     monkeypatch.delattr("numba.core.options.DefaultOptions._nrt")
-    assert "_nrt" not in _jit.borrowing_kernel(_sum_of).targetoptions
+    assert "_nrt" not in jit.borrowing_kernel(_sum_of).targetoptions

@@ -10,8 +10,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.kernels._jit import borrowing_kernel
-from k8slab.kernels.lanes import (
+from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.scheduling.encoded_scores import (
+    MEAN_BITS,
+    Points,
+    are_whole,
+    enter_whole,
+    parts_asked,
+    score_slots,
+    score_whole,
+)
+from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
+from k8slab.kernels.scheduling.lanes import (
     CHANGED,
     LANES,
     OPEN,
@@ -24,9 +34,7 @@ from k8slab.kernels.lanes import (
     pick_tied,
     raise_lanes,
 )
-from k8slab.kernels.pair import Pair, score_by_pair
-from k8slab.kernels.points import MEAN_BITS, Points, are_whole, enter_whole, parts_asked, score_slots, score_whole
-from tests.strategies import examples
+from tests.support.strategies import examples
 
 
 @borrowing_kernel

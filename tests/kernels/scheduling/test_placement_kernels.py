@@ -10,10 +10,10 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from k8slab.kernels import choice, groups
-from k8slab.kernels import scores as fast
-from k8slab.kernels.scan import NORMALIZED
-from tests import naive
-from tests.strategies import Pairs, contests, pairs, shapes
+from k8slab.kernels.scheduling import scores as fast
+from k8slab.kernels.scheduling.scan import NORMALIZED
+from tests.reference import naive
+from tests.support.strategies import Pairs, contests, pairs, shapes
 
 GIB = 2**30
 SEEDS = st.integers(0, 2**63 - 1)

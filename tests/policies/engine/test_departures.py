@@ -13,11 +13,12 @@ import k8slab
 from k8slab import policies
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.placement import columns
-from k8slab.policies import Policy, tree
-from tests.scenarios import cluster_of, policy_of, sequences, workload_of
-from tests.strategies import EXACT, examples, problems
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.policies import Policy
+from k8slab.policies.engine import tree
 from tests.support.departures import departures
+from tests.support.scenarios import cluster_of, policy_of, sequences, workload_of
+from tests.support.strategies import EXACT, examples, problems
 from tests.support.taints import dislikes
 
 SEEDS = st.integers(0, 2**63 - 1)

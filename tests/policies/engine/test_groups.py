@@ -14,15 +14,16 @@ from hypothesis import strategies as st
 from k8slab import Cluster, Workload, label, policies, score_plugin
 from k8slab.domain.columns import Names, NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.placement import columns
-from k8slab.kernels import candidates
-from k8slab.policies import Policy, engine, grouping, scan
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.kernels.scheduling import group_placement
+from k8slab.policies import Policy
+from k8slab.policies.engine import dispatch, grouping, scan
 from k8slab.policies.profile import policy_from_configuration
-from tests.group_mutants import MUTANTS, Mutant, planted
-from tests.kube.scenario import expectation
-from tests.scenarios import HOSTNAME, PREFERRED, REQUIRED, ZONE, cluster_of, policy_of, sequences, workload_of
-from tests.strategies import examples
+from tests.reference.kube.scenario import expectation
 from tests.support.constrained_pods import APART, APP, EVEN, KUBE, inputs_of, node, placed, pod
+from tests.support.group_mutants import MUTANTS, Mutant, planted
+from tests.support.scenarios import HOSTNAME, PREFERRED, REQUIRED, ZONE, cluster_of, policy_of, sequences, workload_of
+from tests.support.strategies import examples
 
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
@@ -177,7 +178,7 @@ def search(mutant: Mutant, examples: int) -> None:
         grouped(KUBE, *inputs, part, seed=seed, ties=ties)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(candidates, "place_by_groups", planted(mutant))
+        patch.setattr(group_placement, "place_by_groups", planted(mutant))
         crowded()
         # What one start draws hangs on hypothesis' version, and of fourteen starts one missed a mistake.
         for start in (1, 2):
@@ -291,7 +292,7 @@ def test_large_scores_have_room() -> None:
 
 
 def test_groups_are_taken_where_they_pay_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(engine, "SMALL_PODS", -1)
+    monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     inputs = inputs_of(nodes_of(200), *many(20, affinity=APART))
     assert KUBE.place(*inputs).path == "groups"
     assert KUBE.place(*inputs).node_rows.tolist() == placed(KUBE, *inputs, "scan").node_rows.tolist()

@@ -12,8 +12,8 @@ import pytest
 
 from k8slab import Cluster, Workload
 from k8slab.errors import InputError
-from k8slab.experiments import conform_kube_scheduler as suite
-from k8slab.experiments.placement import columns
+from k8slab.experiments.conformance import kube_scheduler as suite
+from k8slab.experiments.scheduling.placement import columns
 from k8slab.policies.profile import policy_from_configuration
 from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
 

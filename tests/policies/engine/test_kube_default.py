@@ -14,12 +14,13 @@ from hypothesis import strategies as st
 from k8slab import policies
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.placement import columns
-from k8slab.policies import Decisions, Policy, engine, scan
-from tests.kube.scenario import expectation
-from tests.scenarios import cluster_of, policy_of, sequences, workload_of
-from tests.strategies import examples
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.policies import Decisions, Policy
+from k8slab.policies.engine import dispatch, scan
+from tests.reference.kube.scenario import expectation
 from tests.support.constrained_pods import APART, EVEN, KUBE, SEEDS, TIES, inputs_of, node, placed, pod
+from tests.support.scenarios import cluster_of, policy_of, sequences, workload_of
+from tests.support.strategies import examples
 
 
 def scanned(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any) -> Decisions:
@@ -139,7 +140,7 @@ def test_a_pod_that_never_preempts_stays_out() -> None:
 
 
 def test_the_fastest_path_that_heeds_all_is_taken(monkeypatch) -> None:
-    monkeypatch.setattr(engine, "SMALL_PODS", -1)
+    monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     nodes, plain = [node(f"n{i}") for i in range(3)], pod("p")
     assert KUBE.place(*inputs_of(nodes, plain)).path == "tree"
     assert KUBE.place(*inputs_of(nodes, pod("p", affinity=APART))).path == "scan"

@@ -13,13 +13,18 @@ from hypothesis import strategies as st
 
 from k8slab import Cluster, DefaultPreemption, Policy, Workload, policies, schedule
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.experiments.placement import columns
-from k8slab.policies import Decisions, preempting
-from k8slab.policies.run import Run
-from tests.kube.objects import Cluster as TwinCluster
-from tests.kube.objects import Pod
-from tests.kube.scenario import expectation, placed_in_turn
-from tests.scenarios import (
+from k8slab.experiments.scheduling.placement import columns
+from k8slab.policies import Decisions
+from k8slab.policies.engine import preemption
+from k8slab.policies.engine.stepwise import Run
+from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Pod
+from tests.reference.kube.scenario import expectation, placed_in_turn
+from tests.support.constrained_pods import SEEDS, TIES, inputs_of
+from tests.support.constrained_pods import node as node_of
+from tests.support.constrained_pods import pod as pod_of
+from tests.support.paths import SHARED
+from tests.support.scenarios import (
     BUDGET,
     HOSTNAME,
     KINDS,
@@ -32,11 +37,7 @@ from tests.scenarios import (
     policy_of,
     workload_of,
 )
-from tests.strategies import examples
-from tests.support.constrained_pods import SEEDS, TIES, inputs_of
-from tests.support.constrained_pods import node as node_of
-from tests.support.constrained_pods import pod as pod_of
-from tests.support.paths import SHARED
+from tests.support.strategies import examples
 
 RECORDED = SHARED / "conformance" / "kube-scheduler"
 KUBE = policies.policy("kube-default").with_ties("lowest")
@@ -292,7 +293,7 @@ def test_on_one_node_nothing_is_counted_twice() -> None:
 
 @pytest.mark.parametrize("bytes_kept", [0, 10**9])
 def test_what_searches_found_may_be_forgotten(monkeypatch: pytest.MonkeyPatch, bytes_kept: int) -> None:
-    monkeypatch.setattr(preempting, "KNOWN_BYTES", bytes_kept)
+    monkeypatch.setattr(preemption, "KNOWN_BYTES", bytes_kept)
     there = [node_of(f"n{i}") for i in range(4)]
     there += [pod_of(f"old{i}", f"n{i % 4}", cpu="2", priority=i % 3) for i in range(8)]
     waiting = [pod_of(f"p{i}", cpu=str(1 + i % 3), priority=1 + i % 4) for i in range(12)]

@@ -14,7 +14,7 @@ from k8slab.datasets import Cluster, Workload
 from k8slab.domain.api_objects import ApiObjects, Service
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import (
     HOSTNAME,
     ZONE,
@@ -27,8 +27,7 @@ from k8slab.domain.pod_spec import (
     Requirement,
     SpreadConstraint,
 )
-from k8slab.kernels.churn import put_amounts
-from k8slab.kernels.course_columns import (
+from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
     ENDED,
@@ -43,13 +42,14 @@ from k8slab.kernels.course_columns import (
     Rules,
     Upcoming,
 )
+from k8slab.kernels.scheduling.score_index import put_amounts
 from k8slab.policies import policy
-from k8slab.policies.placer import Placer
-from k8slab.policies.player import Player
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.workloads import Deployment, Job
+from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.placer import Placer
+from k8slab.simulation.runtime.engine import new_world
+from k8slab.simulation.workloads.specs import Deployment, Job
 from k8slab.state import ClusterState
-from tests.strategies import examples
+from tests.support.strategies import examples
 from tests.support.traces import PODS, columns, trace
 
 NODES = Cluster.of(["a", "b", "c", "d"], [[1000, 1000, 600, 2000], [1000, 2000, 1000, 1500], [5, 5, 5, 9]])

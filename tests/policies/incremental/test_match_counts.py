@@ -10,8 +10,8 @@ from k8slab.datasets import Cluster
 from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import selects
-from k8slab.policies.crowding import Crowding
-from tests.strategies import examples
+from k8slab.policies.incremental.match_counts import Crowding
+from tests.support.strategies import examples
 
 NODES = Cluster.of(["a", "b", "c"], [[10**6] * 3, [10**6] * 3, [99] * 3])
 WEB, NOT_WEB = (Requirement("app", "In", ("web",)),), (Requirement("app", "NotIn", ("web",)),)

@@ -15,10 +15,11 @@ from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec, PodTerm, Requirement
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import StateConflict
-from k8slab.policies import Policy, placer, policy
-from k8slab.policies.placer import Placer
+from k8slab.policies import Policy, policy
+from k8slab.policies.incremental import placer
+from k8slab.policies.incremental.placer import Placer
 from k8slab.state import ClusterState
-from tests.strategies import examples
+from tests.support.strategies import examples
 
 ZONE = "topology.kubernetes.io/zone"
 SPOT = (Taint("spot", "", "NoExecute"),)

@@ -9,18 +9,18 @@ import numpy as np
 import pytest
 
 from k8slab import DefaultPreemption
-from k8slab.application.disruption_budgets import Budget, DisruptionBudgets
-from k8slab.application.event_log import EventLog
-from k8slab.application.evictor import Evictor
-from k8slab.application.preemptor import Preemptor
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.domain.columns import LEAVING, Codes, Taint, Toleration
-from k8slab.domain.disruption import BudgetSpec
+from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import HOSTNAME, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.policies import Policy, policy
-from k8slab.policies.victims import Victims
+from k8slab.policies.incremental.victims import Victims
 from k8slab.state import ClusterState
-from tests.strategies import examples
+from tests.support.strategies import examples
 
 KUBE = policy("kube-default")
 OWN = (Taint("own"),)

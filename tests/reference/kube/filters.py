@@ -11,7 +11,7 @@ import copy
 from abc import ABC, abstractmethod
 from collections import Counter
 
-from tests.kube.objects import (
+from tests.reference.kube.objects import (
     PREFERRED,
     REQUIRED,
     UNRESOLVABLE,

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from hypothesis import strategies as st
 
-from tests.kube.objects import PREFERRED, REQUIRED
+from tests.reference.kube.objects import PREFERRED, REQUIRED
 
 T = TypeVar("T")
 Json = dict[str, Any]

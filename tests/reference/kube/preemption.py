@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.kube.filters import Plugin, check
-from tests.kube.objects import (
+from tests.reference.kube.filters import Plugin, check
+from tests.reference.kube.objects import (
     UNRESOLVABLE,
     UNSCHEDULABLE,
     Cluster,

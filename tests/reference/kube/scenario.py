@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from tests.kube.filters import NodeAffinity, Plugin, check, prepare
-from tests.kube.objects import UNRESOLVABLE, Cluster, Node, Object, Pod, Status
-from tests.kube.preemption import budgets_after, fit_message, preempt
-from tests.kube.scores import SCORES
+from tests.reference.kube.filters import NodeAffinity, Plugin, check, prepare
+from tests.reference.kube.objects import UNRESOLVABLE, Cluster, Node, Object, Pod, Status
+from tests.reference.kube.preemption import budgets_after, fit_message, preempt
+from tests.reference.kube.scores import SCORES
 
 Expectation = dict[str, Any]
 

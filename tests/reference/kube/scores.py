@@ -6,14 +6,14 @@ import math
 from collections import defaultdict
 from itertools import pairwise
 
-from tests.kube.filters import (
+from tests.reference.kube.filters import (
     HOSTNAME,
     preferred_terms,
     required_terms,
     spread_constraints,
     uses_list_defaulting,
 )
-from tests.kube.objects import (
+from tests.reference.kube.objects import (
     PREFERRED,
     Cluster,
     Node,

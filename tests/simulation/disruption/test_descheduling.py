@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab.domain.columns import Codes, Taint, Toleration
-from k8slab.domain.descheduling import (
+from k8slab.domain.disruption.descheduling import (
     Movable,
     NodeUse,
     deviating,
@@ -23,8 +23,8 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import ZONE, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import Deployment, Descheduler
-from k8slab.simulation.faults import ListedFailures
-from k8slab.simulation.health import DisruptionBudget, Health
+from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.specs import DisruptionBudget, Health
 
 
 def node(number, *pods, has=10, schedulable=True):

@@ -7,13 +7,14 @@ import pytest
 
 import k8slab
 from k8slab.domain.columns import Codes, Names
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.streams import Streams
 from k8slab.simulation import ClusterAutoscaler, DaemonSet, Deployment, InstanceType, NodeGroup, cluster_of
-from k8slab.simulation.fault_times import FaultTargets, together
-from k8slab.simulation.faults import (
+from k8slab.simulation.health.added_nodes import Beginning, Newcomer, drawing_for
+from k8slab.simulation.health.fault_times import FaultTargets, together
+from k8slab.simulation.health.faults import (
     CorrelatedFailures,
     FlappingHeartbeats,
     LateHeartbeats,
@@ -23,8 +24,7 @@ from k8slab.simulation.faults import (
     RackFailures,
     SlowNodes,
 )
-from k8slab.simulation.health import Health
-from k8slab.simulation.newcomers import Beginning, Newcomer, drawing_for
+from k8slab.simulation.health.specs import Health
 
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
 GROUP = NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=1, max_size=12)

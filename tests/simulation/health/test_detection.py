@@ -11,14 +11,14 @@ from k8slab.analysis.frames import check_frame
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes
-from k8slab.domain.detectors import Suspicions
+from k8slab.domain.health.detectors import Suspicions
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError
-from k8slab.experiments.simulation import Simulation
-from k8slab.simulation.detection import judge
-from k8slab.simulation.fault_times import merged
-from k8slab.simulation.faults import ListedFailures
+from k8slab.experiments.runtime.simulation import Simulation
+from k8slab.simulation.health.detection import judge
+from k8slab.simulation.health.fault_times import merged
+from k8slab.simulation.health.faults import ListedFailures
 from tests.support.detection_runs import small_run
 
 spans = st.lists(st.tuples(st.integers(0, 2), st.integers(0, 30), st.integers(1, 9)), max_size=10)

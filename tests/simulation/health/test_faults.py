@@ -11,11 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.columns import Codes, Names
-from k8slab.domain.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.fault_times import (
+from k8slab.simulation.health.fault_times import (
     DOWN,
     EFFECTS,
     LATE,
@@ -28,7 +28,7 @@ from k8slab.simulation.fault_times import (
     renewals,
     together,
 )
-from k8slab.simulation.faults import (
+from k8slab.simulation.health.faults import (
     CorrelatedFailures,
     FlappingHeartbeats,
     LateHeartbeats,
@@ -40,7 +40,7 @@ from k8slab.simulation.faults import (
     ZoneFailures,
     fault_of,
 )
-from k8slab.simulation.heartbeats import Heartbeats
+from k8slab.simulation.health.heartbeats import Heartbeats
 
 HOUR, DAY = 3600 * SECOND_NS, 86_400 * SECOND_NS
 WEEK = 7 * DAY

@@ -9,23 +9,21 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from k8slab.analysis.run_health import availability_frame
+from k8slab.analysis.runtime.health_frames import availability_frame
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import NEVER, Codes, Names, Taint, Toleration
-from k8slab.domain.detectors import FixedTimeout, LeaseMonitor
+from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor
+from k8slab.domain.health.node_lifecycle.node_taints import UNREACHABLE
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, POD_PHASES, PodPhase
-from k8slab.domain.node_lifecycle.node_taints import UNREACHABLE
 from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import as_policy
-from k8slab.simulation.arrivals import Poisson
-from k8slab.simulation.drains import Drain
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.faults import (
+from k8slab.simulation.disruption.drains import Drain
+from k8slab.simulation.health.faults import (
     FlappingHeartbeats,
     ListedFailures,
     LostHeartbeats,
@@ -36,11 +34,13 @@ from k8slab.simulation.faults import (
     SlowNodes,
     ZoneFailures,
 )
-from k8slab.simulation.health import DisruptionBudget, Health, build_health
-from k8slab.simulation.usage import Usage
-from k8slab.simulation.workloads import DaemonSet, Deployment, Job, PodStream, StatefulSet
-from k8slab.simulation.world import World
-from tests.strategies import at_least
+from k8slab.simulation.health.specs import DisruptionBudget, Health, build_health
+from k8slab.simulation.runtime.engine import new_world
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.arrivals import Poisson
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
+from k8slab.simulation.workloads.usage import Usage
+from tests.support.strategies import at_least
 
 HOUR = 3600 * SECOND_NS
 SMALL = {"cpu": "1", "memory": "1Gi"}

@@ -11,18 +11,18 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.analysis.run_nodes import _mean_count
-from k8slab.application.calendar import Calendar
-from k8slab.application.cluster_autoscaler import ClusterAutoscaler as Loop
-from k8slab.application.scale_down import ScaleDown
-from k8slab.domain.cluster_autoscaler.backoff import GroupBackoff
-from k8slab.domain.cluster_autoscaler.utilization import Skipped
+from k8slab.analysis.node_autoscaling.node_frames import _mean_count
+from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as Loop
+from k8slab.application.node_autoscaling.scale_down import ScaleDown
+from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.instants import SECOND_NS as S
+from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
 from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import (
     ClusterAutoscaler,
     DaemonSet,
@@ -39,9 +39,9 @@ from k8slab.simulation import (
     Uniform,
     cluster_of,
 )
-from k8slab.simulation.cloud import Cloud
-from k8slab.simulation.faults import ListedFailures, NodeFailures
-from k8slab.simulation.health import DisruptionBudget, Drain, Health
+from k8slab.simulation.health.faults import ListedFailures, NodeFailures
+from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
+from k8slab.simulation.node_autoscaling.cloud import Cloud
 
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
 EIGHT = InstanceType(name="eight", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=0.5, boot="120s")

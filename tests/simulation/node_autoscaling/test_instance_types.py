@@ -10,8 +10,8 @@ import pytest
 from k8slab.analysis.frames import check_frame
 from k8slab.errors import InputError, OutputError, UnknownName
 from k8slab.simulation.distributions import Exponential, Fixed, LogNormal, as_distribution
-from k8slab.simulation.instance_catalogue import InstanceCatalogue
-from k8slab.simulation.instance_types import InstanceType, NodeGroup, cluster_of
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, cluster_of
 
 SMALL = InstanceType(name="small", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
 TABLE = '[[instance_type]]\nname = "a"\n'

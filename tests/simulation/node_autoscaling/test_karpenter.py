@@ -10,14 +10,14 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 import k8slab
-from k8slab.application.calendar import Calendar
-from k8slab.application.fits import Fits
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.moving import DO_NOT_DISRUPT
+from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import (
     DaemonSet,
     Deployment,
@@ -32,9 +32,9 @@ from k8slab.simulation import (
     StatefulSet,
     cluster_of,
 )
-from k8slab.simulation.faults import ListedFailures, NodeFailures
-from k8slab.simulation.health import DisruptionBudget, Drain, Health
-from tests.strategies import examples
+from k8slab.simulation.health.faults import ListedFailures, NodeFailures
+from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
+from tests.support.strategies import examples
 
 
 def kind(cores, price, name="", **options):

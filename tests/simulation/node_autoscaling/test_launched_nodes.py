@@ -4,7 +4,7 @@ import pytest
 
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputWarning
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import InstanceCatalogue
 
 TYPES = ["general-2", "general-4", "general-8"]

@@ -12,9 +12,8 @@ import k8slab
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
-from k8slab.experiments.scenario import scenario_of
-from k8slab.simulation.arrivals import Poisson
-from k8slab.simulation.autoscalers import (
+from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.simulation.pod_autoscaling.horizontal import (
     AutoscalerFlags,
     HorizontalAutoscaler,
     Metric,
@@ -22,9 +21,10 @@ from k8slab.simulation.autoscalers import (
     ScalingBehavior,
     ThresholdAutoscaler,
 )
-from k8slab.simulation.metrics import Series
-from k8slab.simulation.usage import Load, Usage
-from k8slab.simulation.workloads import Deployment, PodStream
+from k8slab.simulation.pod_autoscaling.metrics import Series
+from k8slab.simulation.workloads.arrivals import Poisson
+from k8slab.simulation.workloads.specs import Deployment, PodStream
+from k8slab.simulation.workloads.usage import Load, Usage
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=6, seed=0)
 REQUESTS = {"cpu": "500m", "memory": "1Gi"}
@@ -156,8 +156,8 @@ def test_one_autoscaler_more_leaves_the_other_streams_as_they_were():
 
 
 def test_those_with_the_same_flags_are_one_loop():
-    from k8slab.simulation.autoscalers import build_autoscalers
-    from k8slab.simulation.engine import new_world
+    from k8slab.simulation.pod_autoscaling.horizontal import build_autoscalers
+    from k8slab.simulation.runtime.engine import new_world
 
     world = new_world(CLUSTER, [deployment(name) for name in "abc"], k8slab.policy("kube-default"), 0, S)
     slow = AutoscalerFlags(period="1m")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import HorizontalAutoscaler, Metric
 
 HALF = {"type": "Utilization", "averageUtilization": 50}

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from k8slab.domain.raft import RaftConfig
 from k8slab.errors import InputError
-from k8slab.kernels.dice import uniform
-from k8slab.simulation.elections import (
+from k8slab.kernels.raft.rng import uniform
+from k8slab.simulation.raft.elections import (
     ElectionSetup,
     after_crash,
     earliest_timer,
@@ -21,10 +21,10 @@ from k8slab.simulation.elections import (
     split_votes,
     wide_area,
 )
-from k8slab.simulation.raft_faults import MS, ClockModel, NetworkModel, Schedule
-from k8slab.simulation.raft_world import World
-from tests import naive
-from tests.samples import chance_of
+from k8slab.simulation.raft.faults import MS, ClockModel, NetworkModel, Schedule
+from k8slab.simulation.raft.world import World
+from tests.reference import naive
+from tests.support.distributions import chance_of
 
 # Thesis fig. 9.8 (figure 16 of the extended Raft paper), ms: timeout -> median, 99th percentile, mean.
 MEASURED = {

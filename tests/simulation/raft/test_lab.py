@@ -8,7 +8,7 @@ import pytest
 
 from k8slab.domain.raft import Change, RaftConfig
 from k8slab.errors import InputError
-from k8slab.simulation.raft_faults import (
+from k8slab.simulation.raft.faults import (
     LEADER,
     MS,
     SECOND,
@@ -30,7 +30,7 @@ from k8slab.simulation.raft_faults import (
     random_schedule,
     random_switches,
 )
-from k8slab.simulation.raft_lab import RaftLab, play
+from k8slab.simulation.raft.lab import RaftLab, play
 
 
 def violations(seeds):

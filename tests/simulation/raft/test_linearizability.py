@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.errors import InputError
-from k8slab.simulation.dice import Dice
-from k8slab.simulation.linearizability import Operation, check_linearizable, key_value_model, register_model
+from k8slab.simulation.raft.linearizability import Operation, check_linearizable, key_value_model, register_model
+from k8slab.simulation.raft.rng import Dice
 
 
 def naive_linearizable(history, model=key_value_model):

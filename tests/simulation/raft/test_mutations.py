@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from k8slab.simulation import raft_lab
-from tests.raft_mutants import MUTANTS, mutated, runs
+from k8slab.simulation.raft import lab as raft_lab
+from tests.support.raft_mutants import MUTANTS, mutated, runs
 
 SCHEDULES = 500
 

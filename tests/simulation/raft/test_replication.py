@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from k8slab.domain.raft import RaftConfig
 from k8slab.errors import InputError
-from k8slab.simulation.raft_faults import MS, SECOND, ClockModel, DiskModel, NetworkModel, Request, Schedule
-from k8slab.simulation.raft_world import World
-from k8slab.simulation.replication import ReplicationSetup, log_cabin, run_replication
-from tests.samples import chance_of
-from tests.strategies import examples
+from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, DiskModel, NetworkModel, Request, Schedule
+from k8slab.simulation.raft.replication import ReplicationSetup, log_cabin, run_replication
+from k8slab.simulation.raft.world import World
+from tests.support.distributions import chance_of
+from tests.support.strategies import examples
 
 
 def run(writes=100, **setup):

@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from k8slab import raft
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import scenario_of
 from k8slab.simulation import Store
-from k8slab.simulation.faults import ListedFailures
-from k8slab.simulation.store import StoreRun, commit_latencies
-from tests.samples import chance_of
-from tests.strategies import at_least, examples
+from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.raft.store import StoreRun, commit_latencies
+from tests.support.distributions import chance_of
 from tests.support.store_runs import simulation, stored_run
+from tests.support.strategies import at_least, examples
 
 MS, SECOND = 1_000_000, 1_000_000_000
 

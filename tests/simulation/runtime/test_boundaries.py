@@ -8,7 +8,7 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload, policy_names
 from k8slab import simulation as sim
-from k8slab.application import calendar
+from k8slab.application.runtime import calendar
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 
 SMALL = {"cpu": "500m", "memory": "256Mi"}

@@ -9,15 +9,13 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload
 from k8slab.domain.columns import NEVER
-from k8slab.domain.detectors import PhiAccrual
+from k8slab.domain.health.detectors import PhiAccrual
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.simulation import Deployment, Exponential, Load, PodStream, Poisson, Usage
-from k8slab.simulation.autoscalers import HorizontalAutoscaler, Metric
-from k8slab.simulation.drains import Drain
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.faults import (
+from k8slab.simulation.disruption.drains import Drain
+from k8slab.simulation.health.faults import (
     FlappingHeartbeats,
     LateHeartbeats,
     LostHeartbeats,
@@ -28,7 +26,9 @@ from k8slab.simulation.faults import (
     SlowNodes,
     ZoneFailures,
 )
-from k8slab.simulation.health import DisruptionBudget, Health, build_health
+from k8slab.simulation.health.specs import DisruptionBudget, Health, build_health
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
+from k8slab.simulation.runtime.engine import new_world
 
 CLUSTER = Cluster.synthetic(nodes=12, zones=3, seed=0)
 PARTS = [

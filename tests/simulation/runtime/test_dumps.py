@@ -8,7 +8,7 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload, schedule
 from k8slab.application import SchedulingQueue
-from k8slab.application.queued_scheduler import QueuedScheduler
+from k8slab.application.scheduling.queued_scheduler import QueuedScheduler
 from k8slab.errors import StateConflict
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.policies import policy

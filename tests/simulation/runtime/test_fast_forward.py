@@ -12,26 +12,31 @@ from hypothesis import strategies as st
 
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.columns import Codes, Taint, Toleration
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import StateConflict
-from k8slab.kernels.play import batches
+from k8slab.kernels.runtime.pod_events import batches
 from k8slab.policies import policy
-from k8slab.simulation.arrivals import Poisson
-from k8slab.simulation.autoscalers import HorizontalAutoscaler, Metric, ScalingBehavior, build_autoscalers
 from k8slab.simulation.distributions import Exponential
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.faults import FlappingHeartbeats, NodeFailures, OomKills, PodCrashes, PodHangs
-from k8slab.simulation.health import Health, build_health
-from k8slab.simulation.usage import Load, Usage
-from k8slab.simulation.workloads import Deployment, Job, Part, PodStream
-from k8slab.simulation.world import World
+from k8slab.simulation.health.faults import FlappingHeartbeats, NodeFailures, OomKills, PodCrashes, PodHangs
+from k8slab.simulation.health.specs import Health, build_health
+from k8slab.simulation.pod_autoscaling.horizontal import (
+    HorizontalAutoscaler,
+    Metric,
+    ScalingBehavior,
+    build_autoscalers,
+)
+from k8slab.simulation.runtime.engine import new_world
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.arrivals import Poisson
+from k8slab.simulation.workloads.specs import Deployment, Job, Part, PodStream
+from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.state import VERBS, ClusterState
-from tests.players import MostFree, MostFreePlayer
-from tests.strategies import examples
+from tests.support.simple_placer import MostFree, MostFreePlayer
+from tests.support.strategies import examples
 from tests.support.traces import PODS, columns, trace
 
 KUBE = policy("kube-default")
@@ -209,7 +214,7 @@ def test_counting_the_pods_to_which_something_happened_is_as_counting_all(seed, 
     found = []
     for every in (False, True):
         if every:
-            monkeypatch.setattr("k8slab.application.horizontal_scaler.SampledMetrics", type(None))
+            monkeypatch.setattr("k8slab.application.pod_autoscaling.horizontal_scaler.SampledMetrics", type(None))
         world = new_world(NODES, web, KUBE, seed, 3 * 3600 * SECOND_NS)
         build_health(world, faults, None)
         build_autoscalers(scalers, world)

@@ -11,19 +11,19 @@ import pytest
 
 from k8slab import Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.application.cluster_autoscaler import ClusterAutoscaler
-from k8slab.application.disruption_budgets import DisruptionBudgets
-from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.node_lifecycle import NodeLifecycleController
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.application.health.node_lifecycle import NodeLifecycleController
+from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
 from k8slab.domain.columns import Codes
-from k8slab.domain.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.probe_times import Probes
-from k8slab.domain.probes import Probe, ProbeKind
 from k8slab.domain.run_tables import TABLES
-from k8slab.policies.placer import Placer
-from k8slab.simulation.cloud import Cloud
-from k8slab.simulation.heartbeats import Heartbeats
+from k8slab.policies.incremental.placer import Placer
+from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.node_autoscaling.cloud import Cloud
 
 KINDS = [
     sim.InstanceType(
@@ -97,7 +97,7 @@ def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     """Instant by instant; budgets, nodes' pods, zones and heartbeats are looked at anew whenever they might be."""
     burden = DisruptedPods.burden
     patch.setattr(DisruptedPods, "burden", lambda pods: setattr(pods, "_summed", None) or burden(pods))
-    patch.setattr("k8slab.simulation.engine.Player", Placer)
+    patch.setattr("k8slab.simulation.runtime.engine.Player", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._count(*asked).status)
     patch.setattr(NodeLifecycleController, "_is_as_passed", lambda _: False)
     patch.setattr(NodeLifecycleController, "heeds_node", lambda *_: True)

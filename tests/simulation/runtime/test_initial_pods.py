@@ -10,7 +10,7 @@ import pytest
 from k8slab import Cluster, Simulation, backtest
 from k8slab.domain.columns import Names
 from k8slab.errors import InputError
-from k8slab.experiments.resettling import resettled
+from k8slab.experiments.node_autoscaling.relocation import resettled
 from k8slab.simulation import (
     ClusterAutoscaler,
     Deployment,
@@ -23,7 +23,7 @@ from k8slab.simulation import (
     NodeGroup,
     Quota,
 )
-from k8slab.simulation.instance_types import cluster_of
+from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
 NEW = Deployment("new", {"cpu": 1}, replicas=4)
 DRAIN = [Drain(node="n0", at="1m")]

@@ -12,12 +12,12 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES
 from k8slab.policies import policy
-from k8slab.simulation.arrivals import Poisson
 from k8slab.simulation.distributions import Exponential
-from k8slab.simulation.engine import new_world
-from k8slab.simulation.workloads import Deployment, Job, PodStream
+from k8slab.simulation.runtime.engine import new_world
+from k8slab.simulation.workloads.arrivals import Poisson
+from k8slab.simulation.workloads.specs import Deployment, Job, PodStream
 from k8slab.state import VERBS
-from tests.strategies import at_least
+from tests.support.strategies import at_least
 
 NODES = Cluster.of(["a", "b", "c"], [[2000, 2000, 1000], [4000, 2000, 4000], [8, 8, 4]])
 PARTS = [

@@ -14,7 +14,7 @@ from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.errors import InputError
 from k8slab.policies import policy
 from k8slab.simulation import DaemonSet, Deployment, HorizontalAutoscaler, Job, ListedFailures, Load
-from k8slab.simulation.engine import new_world
+from k8slab.simulation.runtime.engine import new_world
 
 WEB = {"matchLabels": {"app": "web"}}
 EVEN = {"maxSkew": 1, "topologyKey": ZONE, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": WEB}

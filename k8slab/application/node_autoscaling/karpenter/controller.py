@@ -9,30 +9,30 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.calendar import Rank
-from k8slab.application.disruption_budgets import DisruptionBudgets
-from k8slab.application.evictor import Evictor
-from k8slab.application.fits import Fits
-from k8slab.application.karpenter.candidates import CandidateFinder
-from k8slab.application.karpenter.disruption import METHODS, Command, Disruption
-from k8slab.application.karpenter.fleet import Fleet
-from k8slab.application.karpenter.launching import REGISTRATION_NS, Launcher
-from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.karpenter.pools import Offerings, Pool
-from k8slab.application.karpenter.provisioning import Provisioner
-from k8slab.application.karpenter.reasons import Reasons
-from k8slab.application.karpenter.telling import Teller
-from k8slab.application.karpenter.termination import Termination
-from k8slab.application.karpenter.trial import TrialScheduler
-from k8slab.application.node_provider import LaunchedPort, NodeProviderPort
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder
+from k8slab.application.node_autoscaling.karpenter.disruption import METHODS, Command, Disruption
+from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, Launcher
+from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings, Pool
+from k8slab.application.node_autoscaling.karpenter.provisioning import Provisioner
+from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.application.node_autoscaling.karpenter.reporting import Teller
+from k8slab.application.node_autoscaling.karpenter.simulation import TrialScheduler
+from k8slab.application.node_autoscaling.karpenter.termination import Termination
+from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
+from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.karpenter.batching import IDLE_NS, MOST_NS, BatchWindow
-from k8slab.domain.karpenter.preferences import Relaxing
+from k8slab.domain.node_autoscaling.karpenter.batching import IDLE_NS, MOST_NS, BatchWindow
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.kernels.course_columns import NO_BATCHES, NO_ROUNDS, Batches, Rounds
+from k8slab.kernels.runtime.fast_forward_columns import NO_BATCHES, NO_ROUNDS, Batches, Rounds
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import filters_only
+from k8slab.policies.trial_placement import filters_only
 from k8slab.units import counted
 
 STARTS: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday

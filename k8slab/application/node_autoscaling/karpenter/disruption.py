@@ -9,11 +9,11 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.karpenter.candidates import CandidateFinder, Candidates
-from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.karpenter.pools import BALANCED, Offerings, Pool
-from k8slab.application.karpenter.reasons import Reasons
-from k8slab.application.karpenter.trial import (
+from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pools import BALANCED, Offerings, Pool
+from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.application.node_autoscaling.karpenter.simulation import (
     LEAVING,
     MOVING,
     NO_ROOM,
@@ -26,9 +26,9 @@ from k8slab.application.karpenter.trial import (
     Trial,
     TrialScheduler,
 )
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints
-from k8slab.domain.karpenter.consolidation import (
+from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     MOST_NODES,
     candidate_order,
     cheaper_options,
@@ -37,7 +37,7 @@ from k8slab.domain.karpenter.consolidation import (
     spot_options,
     within_budgets,
 )
-from k8slab.domain.karpenter.disruption_cost import Move, approves, balanced_score
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import Move, approves, balanced_score
 
 Mask = npt.NDArray[np.bool_]
 EMPTINESS, MULTI, SINGLE = METHODS = ("emptiness", "multi-node consolidation", "single-node consolidation")

@@ -7,24 +7,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.karpenter.pools import Offerings
-from k8slab.application.karpenter.preferences import Description, Preferences, matching
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings
+from k8slab.application.node_autoscaling.karpenter.preferences import Description, Preferences, matching
 from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
-from k8slab.domain.node_template import NodeTemplate, columns_of, named, with_templates
-from k8slab.policies.compiled import grouped
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
+from k8slab.policies.engine.compiled import grouped
+from k8slab.policies.engine.scan import Related
 from k8slab.policies.policy import Policy
-from k8slab.policies.scan import Related
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.company import Relations
-    from k8slab.kernels.company_claims import Counts, Hosts, Wishes
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Counts, Hosts, Wishes
+    from k8slab.kernels.scheduling.inter_pod import Relations
 
 Mask = npt.NDArray[np.bool_]
 
 
 class Company(NamedTuple):
-    """The arguments of `kernels.company_claims` that are a scene's."""
+    """The arguments of `kernels.node_autoscaling.node_claims_inter_pod` that are a scene's."""
 
     wishes: Wishes
     hosts: Hosts
@@ -55,7 +55,7 @@ def company_of(
     options : what could be launched   domains : int64[G], and an empty node of each
     kind    : int32[P], of the scene's pods; pods : one of each kind
     """
-    from k8slab.kernels.company_claims import Hosts
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Hosts
 
     domain, empty = domains
     spare = [named(one, f"spare-{number}-{k}") for k in range(2) for number, one in enumerate(empty)]
@@ -75,7 +75,7 @@ def _wishes(
     snapshot: Snapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: Preferences, first: int
 ) -> Wishes:
     """key : int64[2, .]; first : the first host that is empty"""
-    from k8slab.kernels.company_claims import Wishes
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Wishes
 
     wanted: dict[Description, int] = {}
     step, voice, voices, label = [0], [0], list[int](), list[int]()
@@ -97,7 +97,7 @@ def _wishes(
 
 
 def _counts(snapshot: Snapshot, rows: int) -> Counts:
-    from k8slab.kernels.company_claims import Counts
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Counts
 
     none: Ints = np.zeros(0, dtype=np.int64)
     amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]

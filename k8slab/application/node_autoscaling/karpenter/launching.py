@@ -7,9 +7,9 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.karpenter.fleet import Fleet
-from k8slab.application.karpenter.pools import Offerings
-from k8slab.application.node_provider import LaunchedPort, NodeProviderPort
+from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings
+from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.domain.columns import NEVER, Ints
 from k8slab.domain.instants import SECOND_NS
 

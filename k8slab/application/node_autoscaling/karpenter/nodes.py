@@ -7,8 +7,8 @@ from bisect import bisect
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.fits import Fits
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort
 
@@ -78,7 +78,7 @@ class Fleet:
             self._name(np.arange(self._named, state.node_count))
         nodes = nodes[nodes >= 0]
         self._read(nodes)
-        kernels.claims.lower_starts(nodes[state.node_alive[nodes]], self.place, request, self.free, self.start)
+        kernels.node_claims.lower_starts(nodes[state.node_alive[nodes]], self.place, request, self.free, self.start)
 
     def _read(self, nodes: Ints) -> None:
         self.free[nodes] = (self._state.allocatable[:, nodes] - self._state.requested[:, nodes]).T

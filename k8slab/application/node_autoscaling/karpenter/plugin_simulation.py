@@ -1,4 +1,4 @@
-"""Simulated scheduling for pods that look at other pods or prefer something: the rules of kernels.claims, plug-in by
+"""Simulated scheduling for pods that look at other pods or prefer something: the rules of kernels.node_autoscaling.node_claims, plug-in by
 plug-in, one pod after another."""
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.karpenter.company import Company, alike, company_of
-from k8slab.application.karpenter.devices import TrialDevices
-from k8slab.application.karpenter.pools import Offerings
-from k8slab.application.karpenter.preferences import Preferences, Step, matching
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.karpenter.devices import TrialDevices
+from k8slab.application.node_autoscaling.karpenter.inter_pod import Company, alike, company_of
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings
+from k8slab.application.node_autoscaling.karpenter.preferences import Preferences, Step, matching
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.domain.devices import asked_units
-from k8slab.domain.karpenter.preferences import Relaxing
-from k8slab.domain.node_template import NodeTemplate, columns_of, named, with_templates
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.compiled import is_static
+from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.feasibility import gpu_filters, tracks_devices
 from k8slab.policies.filtering import Filtering
 from k8slab.policies.plugins import (
@@ -35,20 +35,20 @@ from k8slab.policies.plugins import (
 )
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
-from k8slab.policies.trying import without_nodes
+from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
-    from k8slab.application.karpenter.trial import Scene
-    from k8slab.kernels.claims_columns import Pods
+    from k8slab.application.node_autoscaling.karpenter.simulation import Scene
+    from k8slab.kernels.node_autoscaling.node_claims_columns import Pods
 
 Mask = npt.NDArray[np.bool_]
-# As kernels.claims has them.
+# As kernels.node_autoscaling.node_claims has them.
 PENDING, LEAVING, MOVING = range(3)
 STUCK, MANY, UPCOMING = -1, -2, -3
 
 
 class RelationalTrials:
-    """Answers as kernels.claims.schedule does.
+    """Answers as kernels.node_autoscaling.node_claims.schedule does.
 
     A pod's preferences are rules at first. One that fits nowhere gives up one after another, see `relaxations`, before
     the next pod's turn. If it still has no place and wants others near or spread, it is tried again after all others,
@@ -101,7 +101,7 @@ class RelationalTrials:
         self, scene: Scene, queue: Ints, marked: Mask, closed: Sequence[int]
     ) -> tuple[int, Ints, Mask]:
         """The same in one compiled call: Karpenter tries each of its nodes so, again and again."""
-        from k8slab.kernels.company_claims import schedule_in_company
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_in_company
 
         if self._written is None or self._written[0] is not scene.pods:
             self._written = scene.pods, self._write(scene, marked)

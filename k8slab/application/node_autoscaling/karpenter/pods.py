@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.pods_by_node import PodsByNode
-from k8slab.application.running_pods import (
+from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
+from k8slab.application.node_autoscaling.running_pods import (
     BARE,
     MOVES,
     STAYS,
@@ -21,10 +21,10 @@ from k8slab.application.running_pods import (
     of_nodes,
 )
 from k8slab.domain.columns import Ints, PodColumns, with_room
-from k8slab.domain.karpenter.disruption_cost import eviction_cost
-from k8slab.domain.moving import DELETION_COST, DO_NOT_DISRUPT
+from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_NOT_DISRUPT
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.compiled import grouped
+from k8slab.policies.engine.compiled import grouped
 
 # Why a pod blocks its node, in the words of Karpenter's events.
 BLOCKED_BY: Final = {

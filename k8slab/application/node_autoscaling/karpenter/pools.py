@@ -9,11 +9,11 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.node_provider import ManagedGroup, NodeProviderPort
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.domain.columns import NEVER, Ints
-from k8slab.domain.karpenter.budgets import NodeBudget
-from k8slab.domain.karpenter.consolidation import SPOT
-from k8slab.domain.karpenter.disruption_cost import BALANCED_K
+from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
+from k8slab.domain.node_autoscaling.karpenter.consolidation import SPOT
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
 
 WHEN_EMPTY: Final = "WhenEmpty"
 UNDERUTILIZED: Final = "WhenEmptyOrUnderutilized"

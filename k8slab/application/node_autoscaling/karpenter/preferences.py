@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Ints, NodeColumns, Tolerations
-from k8slab.domain.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.pod_spec import NodeTerm
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.selectors import node_term_mask

@@ -7,12 +7,12 @@ from collections import Counter
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.karpenter.candidates import CandidateFinder
-from k8slab.application.karpenter.launching import Launcher
-from k8slab.application.karpenter.pools import Offerings
-from k8slab.application.karpenter.telling import Teller
-from k8slab.application.karpenter.trial import LEAVING, NOWHERE, PENDING, TrialScheduler
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder
+from k8slab.application.node_autoscaling.karpenter.launching import Launcher
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings
+from k8slab.application.node_autoscaling.karpenter.reporting import Teller
+from k8slab.application.node_autoscaling.karpenter.simulation import LEAVING, NOWHERE, PENDING, TrialScheduler
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort
 

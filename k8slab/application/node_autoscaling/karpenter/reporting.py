@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from k8slab.application.karpenter.candidates import Candidates
-from k8slab.application.karpenter.disruption import Command
-from k8slab.application.karpenter.pools import Offerings
-from k8slab.application.karpenter.reasons import Reasons
-from k8slab.application.karpenter.trial import Claim
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.karpenter.candidates import Candidates
+from k8slab.application.node_autoscaling.karpenter.disruption import Command
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings
+from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.application.node_autoscaling.karpenter.simulation import Claim
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Ints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 

@@ -9,21 +9,29 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.fits import Fits
-from k8slab.application.karpenter.fleet import Fleet
-from k8slab.application.karpenter.pools import UNLIMITED, Offerings, Pool
-from k8slab.application.karpenter.relational import LEAVING, MANY, MOVING, PENDING, STUCK, UPCOMING, RelationalTrials
-from k8slab.application.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.karpenter.plugin_simulation import (
+    LEAVING,
+    MANY,
+    MOVING,
+    PENDING,
+    STUCK,
+    UPCOMING,
+    RelationalTrials,
+)
+from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, Pool
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.columns import Codes32, Ints
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.kernels.claims_columns import Nodes, Options, Pods
+from k8slab.kernels.node_autoscaling.node_claims_columns import Nodes, Options, Pods
 from k8slab.policies.policy import Policy
 
 Mask = npt.NDArray[np.bool_]
 Duty = npt.NDArray[np.int8]
 __all__ = ["LEAVING", "MOVING", "PENDING", "Claim", "Moves", "Scene", "Trial", "TrialScheduler"]
-# As kernels.claims has them, which isn't loaded before it is needed.
+# As kernels.node_autoscaling.node_claims has them, which isn't loaded before it is needed.
 DELETE, REPLACE, NO_ROOM, TOO_MANY, NOT_YET, TOO_DEAR = range(1, 7)
 # Where a pod would go that isn't for a node that is there.
 NOWHERE, COMING, ON_CLAIM = -1, -2, -3
@@ -142,7 +150,7 @@ class TrialScheduler:
         asked = Pods(duty, classes, fits.request, (self._turns().take(classes) << 40) + pods)
         slow = fits.any_relational(classes)
         if not slow:
-            kernels.claims.first_rooms(asked, nodes)
+            kernels.node_claims.first_rooms(asked, nodes)
         return Scene(pods, asked, nodes, fleet.place, options, slow)
 
     def _turns(self) -> Ints:
@@ -201,7 +209,7 @@ class TrialScheduler:
         target = np.full(len(scene.rows), -1, dtype=np.int64)
         left = np.zeros((most + 1, len(scene.options.pool)), dtype=np.bool_)
         used = np.zeros((most + 1, self.request.shape[1]), dtype=np.int64)
-        claims = kernels.claims.schedule(
+        claims = kernels.node_claims.schedule(
             queue, strict, scene.pods, scene.nodes._replace(is_open=is_open), scene.options, most, target, left, used,
             np.zeros(most + 1, dtype=np.int64),
         )  # fmt: skip
@@ -226,7 +234,7 @@ class TrialScheduler:
         """The first candidate, from `begin` on, without which all would do; their number if none is. Fills `moves`."""
         if scene.slow:
             return self._first_move_by_policy(scene, moves, begin)
-        found: int = kernels.claims.first_move(
+        found: int = kernels.node_claims.first_move(
             begin, moves.nodes, moves.price, moves.option, moves.head, moves.pods, moves.base, scene.pods, scene.nodes,
             scene.options, moves.outcome, moves.target, moves.left,
         )  # fmt: skip

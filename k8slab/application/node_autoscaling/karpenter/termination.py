@@ -8,10 +8,10 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.evictor import Evictor
-from k8slab.application.karpenter.pods import DisruptedPods
-from k8slab.application.node_provider import NodeProviderPort
-from k8slab.application.running_pods import STAYS
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.running_pods import STAYS
 from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from k8slab.domain.columns import Taint, Toleration, Tolerations
+from k8slab.domain.health.node_lifecycle.node_taints import NOT_READY, UNREACHABLE
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_lifecycle.node_taints import NOT_READY, UNREACHABLE
 
 DEFAULT_TOLERATION_SECONDS: Final = 300
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from k8slab.domain.cluster_autoscaler.limiter import EstimationLimiter
-from k8slab.domain.cluster_autoscaler.snapshot import HOSTNAME, NodeShape, PodShape, Snapshot
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import EstimationLimiter
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import HOSTNAME, NodeShape, PodShape, Snapshot
 
 
 @dataclass(frozen=True)

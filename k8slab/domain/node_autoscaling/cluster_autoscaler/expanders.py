@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
-from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.errors import InputError
 
 GPU_UNFITNESS: Final = 1000.0

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from k8slab.domain.cluster_autoscaler.utilization import NodePod, Skipped, node_utilization
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import NodePod, Skipped, node_utilization
 from k8slab.errors import InputError
 
 BEING_DELETED_NS: Final = 300 * SECOND_NS

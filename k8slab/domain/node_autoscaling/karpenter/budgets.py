@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Final
 
-from k8slab.domain.disruption import scaled_value
-from k8slab.domain.karpenter.cron import Cron
+from k8slab.domain.disruption.budgets import scaled_value
+from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.errors import InputError
 
 REASONS: Final = ("Empty", "Underutilized", "Drifted")

@@ -7,5 +7,5 @@
     rates          limits to the steps, and the memory of steps
     horizontal     one reconciliation, with its conditions
 
-The threshold rule of the orchestration API is no HPA, and stays in domain/scaling.py.
+The threshold rule of the orchestration API is no HPA, and stays in domain/pod_autoscaling/threshold.py.
 """

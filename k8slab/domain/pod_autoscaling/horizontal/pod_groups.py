@@ -9,7 +9,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_requests
-from k8slab.domain.autoscaling.values import MetricSample, MetricUnavailable, Readiness, Samples, ScaledPod
+from k8slab.domain.pod_autoscaling.horizontal.values import (
+    MetricSample,
+    MetricUnavailable,
+    Readiness,
+    Samples,
+    ScaledPod,
+)
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,8 @@ import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from k8slab.domain.autoscaling.pod_groups import PodGroups, group_pods, requests_of
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.pod_autoscaling.horizontal.pod_groups import PodGroups, group_pods, requests_of
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     MAX_INT32,
     MAX_INT64,
     HpaConfig,

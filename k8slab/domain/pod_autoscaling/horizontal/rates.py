@@ -10,8 +10,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from k8slab.domain.autoscaling.values import Behavior, ScalingPolicy, ScalingRules
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_autoscaling.horizontal.values import Behavior, ScalingPolicy, ScalingRules
 
 WITHIN_RANGE = "DesiredWithinRange"
 

@@ -9,22 +9,23 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from k8slab.domain.autoscaling.proposals import (
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     Proposal,
     average_proposal,
     per_pod_proposal,
     utilization_proposal,
     value_proposal,
 )
-from k8slab.domain.autoscaling.rates import Events, Limited, clamp, limit_rate, store_event
-from k8slab.domain.autoscaling.recommendations import (
+from k8slab.domain.pod_autoscaling.horizontal.rates import Events, Limited, clamp, limit_rate, store_event
+from k8slab.domain.pod_autoscaling.horizontal.recommendations import (
     Log,
     Recommendation,
     Stabilized,
     stabilize,
     stabilize_with_behavior,
 )
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     HorizontalPodAutoscaler,
     HpaConfig,
     MetricSpec,
@@ -33,7 +34,6 @@ from k8slab.domain.autoscaling.values import (
     ScaledPod,
     Tolerance,
 )
-from k8slab.domain.instants import SECOND_NS
 
 # What a metric read: samples by pod, the values of its series, or why there is neither.
 Reading = Samples | tuple[int, ...] | MetricUnavailable

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from k8slab.domain.vertical.histogram import DecayingHistogram
+from k8slab.domain.pod_autoscaling.vertical.histogram import DecayingHistogram
 from k8slab.errors import InputError
 
 MAX_AMOUNT: Final = 10**14

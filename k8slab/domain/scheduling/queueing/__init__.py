@@ -4,8 +4,8 @@ PodQueue holds the pods and takes the time as an argument; events and hints say 
 help whom. `k8slab.application.SchedulingQueue` is the same with a clock.
 """
 
-from k8slab.domain.queueing.backoff import Backoff
-from k8slab.domain.queueing.events import (
+from k8slab.domain.scheduling.queueing.backoff import Backoff
+from k8slab.domain.scheduling.queueing.events import (
     Event,
     NodeAdded,
     NodeDeleted,
@@ -18,8 +18,8 @@ from k8slab.domain.queueing.events import (
     node_info,
     pod_info,
 )
-from k8slab.domain.queueing.hints import Hints, Registration, hint, in_tree_hints
-from k8slab.domain.queueing.queue import PodQueue, QueuedPodInfo
+from k8slab.domain.scheduling.queueing.hints import Hints, Registration, hint, in_tree_hints
+from k8slab.domain.scheduling.queueing.queue import PodQueue, QueuedPodInfo
 
 __all__ = [
     "Backoff",

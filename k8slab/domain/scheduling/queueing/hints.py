@@ -14,7 +14,8 @@ from typing import Final
 
 from k8slab.domain.columns import Taint
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, PodTerm, SpreadConstraint
-from k8slab.domain.queueing.events import (
+from k8slab.domain.resources import PODS
+from k8slab.domain.scheduling.queueing.events import (
     NODE_ADD,
     NODE_ALLOCATABLE,
     NODE_DELETE,
@@ -39,7 +40,6 @@ from k8slab.domain.queueing.events import (
     PodUpdated,
     kinds_of,
 )
-from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import node_value_matches, selects, value_matches
 
 HintFunction = Callable[[Event, PodInfo], bool]

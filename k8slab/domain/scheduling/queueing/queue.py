@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.queueing.backoff import WINDOW_NS, Backoff, waits
-from k8slab.domain.queueing.events import (
+from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS, Backoff, waits
+from k8slab.domain.scheduling.queueing.events import (
     Event,
     Forced,
     Kinds,
@@ -30,7 +30,7 @@ from k8slab.domain.queueing.events import (
     PodUpdated,
     kinds_of,
 )
-from k8slab.domain.queueing.hints import IN_TREE, Hints, helps, registered
+from k8slab.domain.scheduling.queueing.hints import IN_TREE, Hints, helps, registered
 from k8slab.errors import InputError, StateConflict
 
 Place = Literal["active", "backoff", "error", "unschedulable", "gated", "in flight", "gone"]

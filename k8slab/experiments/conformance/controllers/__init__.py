@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.conform_controllers import (
+from k8slab.experiments.conformance.controllers import (
     admission,
     cluster_autoscaler,
     disruption,
@@ -21,9 +21,9 @@ from k8slab.experiments.conform_controllers import (
     nodes,
     vertical,
 )
-from k8slab.experiments.conform_controllers.absent import filled
-from k8slab.experiments.conform_controllers.compare import differences
-from k8slab.experiments.conformance import Case, Outcome, records
+from k8slab.experiments.conformance.controllers.compare import differences
+from k8slab.experiments.conformance.controllers.defaults import filled
+from k8slab.experiments.conformance.runner import Case, Outcome, records
 
 Json = dict[str, Any]
 

@@ -32,7 +32,7 @@ from k8slab.domain.admission.usage import (
     total_usage,
     unstated,
 )
-from k8slab.experiments.conform_controllers.times import ns
+from k8slab.experiments.conformance.controllers.times import ns
 from k8slab.units import parse_quantity
 
 Json = dict[str, Any]

@@ -5,16 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from k8slab.domain.cluster_autoscaler import expanders
-from k8slab.domain.cluster_autoscaler.deletion_budget import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
+from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
     DeletionBudget,
     GroupNodes,
     crop_to_budget,
 )
-from k8slab.domain.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate, fastpath_group
-from k8slab.domain.cluster_autoscaler.expanders import Chain, ExpansionOption, Pricing
-from k8slab.domain.cluster_autoscaler.limiter import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import (
+    PodGroup,
+    decreasing_order,
+    estimate,
+    fastpath_group,
+)
+from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Chain, ExpansionOption, Pricing
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import (
     EstimationLimiter,
     GroupSize,
     Threshold,
@@ -22,7 +27,7 @@ from k8slab.domain.cluster_autoscaler.limiter import (
     min_limit,
     similar_groups_limit,
 )
-from k8slab.domain.cluster_autoscaler.scale_down import (
+from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
     Candidate,
     EligibilityConfig,
     GroupState,
@@ -32,10 +37,15 @@ from k8slab.domain.cluster_autoscaler.scale_down import (
     removable,
     removable_at,
 )
-from k8slab.domain.cluster_autoscaler.snapshot import NodeShape, PodShape, TopologySpread
-from k8slab.domain.cluster_autoscaler.utilization import InitContainer, NodePod, Skipped, node_utilization
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape, TopologySpread
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
+    InitContainer,
+    NodePod,
+    Skipped,
+    node_utilization,
+)
 from k8slab.errors import InputError
-from k8slab.experiments.conform_controllers.times import ns
+from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 _ZONE = "topology.kubernetes.io/zone"

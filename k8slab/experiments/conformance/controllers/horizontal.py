@@ -5,16 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from k8slab.domain.autoscaling.horizontal import (
-    HpaDecision,
-    HpaMemory,
-    Reading,
-    ScaleTarget,
-    decide,
-    settle,
-)
-from k8slab.domain.autoscaling.pod_groups import group_pods, request_of
-from k8slab.domain.autoscaling.proposals import (
+from k8slab.domain.pod_autoscaling.horizontal.pod_groups import group_pods, request_of
+from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     Proposal,
     average_proposal,
     per_pod_proposal,
@@ -23,7 +15,7 @@ from k8slab.domain.autoscaling.proposals import (
     utilization_ratio,
     value_proposal,
 )
-from k8slab.domain.autoscaling.rates import (
+from k8slab.domain.pod_autoscaling.horizontal.rates import (
     Events,
     ScaleEvent,
     change_within,
@@ -33,8 +25,21 @@ from k8slab.domain.autoscaling.rates import (
     scale_up_limit,
     store_event,
 )
-from k8slab.domain.autoscaling.recommendations import Log, Recommendation, stabilize, stabilize_with_behavior
-from k8slab.domain.autoscaling.values import (
+from k8slab.domain.pod_autoscaling.horizontal.recommendations import (
+    Log,
+    Recommendation,
+    stabilize,
+    stabilize_with_behavior,
+)
+from k8slab.domain.pod_autoscaling.horizontal.reconcile import (
+    HpaDecision,
+    HpaMemory,
+    Reading,
+    ScaleTarget,
+    decide,
+    settle,
+)
+from k8slab.domain.pod_autoscaling.horizontal.values import (
     Behavior,
     HorizontalPodAutoscaler,
     HpaConfig,
@@ -49,7 +54,7 @@ from k8slab.domain.autoscaling.values import (
     Tolerance,
     with_defaults,
 )
-from k8slab.experiments.conform_controllers.times import ns
+from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 # A condition without a last transition has the zero time.

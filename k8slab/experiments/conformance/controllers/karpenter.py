@@ -6,8 +6,8 @@ import math
 from datetime import datetime, timedelta
 from typing import Any
 
-from k8slab.domain.karpenter.budgets import REASONS, ActiveBudget, NodeBudget, allowed_for
-from k8slab.domain.karpenter.disruption_cost import Move, approves, balanced_score
+from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS, ActiveBudget, NodeBudget, allowed_for
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import Move, approves, balanced_score
 from k8slab.errors import InputError
 
 Json = dict[str, Any]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from k8slab.domain.probes import Probe, ProbedContainer, ProbeKind, ProbeResult, ProbeWorker, Sight, step
-from k8slab.domain.restart_backoff import Backoff, BackoffEntry, ContainerState, restarts
+from k8slab.domain.health.probes import Probe, ProbedContainer, ProbeKind, ProbeResult, ProbeWorker, Sight, step
+from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, ContainerState, restarts
 from k8slab.errors import UnknownName
-from k8slab.experiments.conform_controllers.times import ns, seconds
+from k8slab.experiments.conformance.controllers.times import ns, seconds
 
 Json = dict[str, Any]
 

@@ -7,22 +7,22 @@ from collections.abc import Callable
 from typing import Any
 
 from k8slab.domain.columns import Taint, Toleration
-from k8slab.domain.node_lifecycle.eviction_queue import EvictionQueue
-from k8slab.domain.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeSight
-from k8slab.domain.node_lifecycle.node_taints import (
+from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
+from k8slab.domain.health.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeSight
+from k8slab.domain.health.node_lifecycle.node_taints import (
     NOT_READY,
     UNREACHABLE,
     excluded_from_disruption,
     no_execute_taints,
     no_schedule_taints,
 )
-from k8slab.domain.node_lifecycle.taint_eviction import (
+from k8slab.domain.health.node_lifecycle.taint_eviction import (
     EvictionTimer,
     TimedToleration,
     eviction_timer,
     min_toleration_seconds,
 )
-from k8slab.domain.node_lifecycle.zones import (
+from k8slab.domain.health.node_lifecycle.zones import (
     DisruptionStep,
     EvictionRates,
     ZoneDisruption,
@@ -31,7 +31,7 @@ from k8slab.domain.node_lifecycle.zones import (
     zone_state,
 )
 from k8slab.errors import UnknownName
-from k8slab.experiments.conform_controllers.times import ns, seconds
+from k8slab.experiments.conformance.controllers.times import ns, seconds
 
 Json = dict[str, Any]
 _SHORT = {"not-ready": NOT_READY, "unreachable": UNREACHABLE}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from k8slab.domain.vertical.estimates import (
+from k8slab.domain.pod_autoscaling.vertical.estimates import (
     Amounts,
     History,
     amount_of,
@@ -13,8 +13,13 @@ from k8slab.domain.vertical.estimates import (
     with_confidence,
     with_margin,
 )
-from k8slab.domain.vertical.histogram import Buckets, DecayingHistogram, ExponentialBuckets, LinearBuckets
-from k8slab.experiments.conform_controllers.times import ns
+from k8slab.domain.pod_autoscaling.vertical.histogram import (
+    Buckets,
+    DecayingHistogram,
+    ExponentialBuckets,
+    LinearBuckets,
+)
+from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.domain.raft import Entry, Membership, MembershipChange, Message, Raft, RaftConfig, Ready, Snapshot
 from k8slab.domain.raft.store import MemoryLogStore
-from k8slab.experiments.raft_conformance.codec import (
+from k8slab.experiments.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
     OldChange,
@@ -25,7 +25,7 @@ from k8slab.experiments.raft_conformance.codec import (
     progress_map_out,
     state_out,
 )
-from k8slab.experiments.raft_conformance.outcome import Case, Outcome, changed, differences
+from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, differences
 
 DROPPED: Final = "raft proposal dropped"
 # The proposal that ends a schedule was recorded without asking whether it was refused.

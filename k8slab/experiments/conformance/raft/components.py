@@ -13,7 +13,7 @@ from k8slab.domain.raft.quorum import UNBOUNDED, joint_committed_index, joint_vo
 from k8slab.domain.raft.store import MemoryLogStore
 from k8slab.domain.raft.tracker import Tracker
 from k8slab.errors import InputError
-from k8slab.experiments.raft_conformance.codec import (
+from k8slab.experiments.conformance.raft.codec import (
     Json,
     change_in,
     entries_in,
@@ -23,7 +23,7 @@ from k8slab.experiments.raft_conformance.codec import (
     name,
     number,
 )
-from k8slab.experiments.raft_conformance.outcome import Case, Outcome, compared
+from k8slab.experiments.conformance.raft.outcome import Case, Outcome, compared
 
 # -- quorum.json -----------------------------------------------------------------
 

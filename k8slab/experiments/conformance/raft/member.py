@@ -7,7 +7,7 @@ from typing import Any
 
 from k8slab.domain.raft import Raft, Snapshot, follower, replication
 from k8slab.domain.raft.messages import NOBODY, Message
-from k8slab.experiments.raft_conformance.codec import (
+from k8slab.experiments.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
     change_in,
@@ -21,7 +21,7 @@ from k8slab.experiments.raft_conformance.codec import (
     state_in,
     state_out,
 )
-from k8slab.experiments.raft_conformance.outcome import Case, Outcome, changed, compared, differences
+from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, compared, differences
 
 DROPPED = "raft proposal dropped"
 NO_SUCH_PEER = "raft: cannot step as peer not found"

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from k8slab.domain.raft import Log, Membership, Message, Raft, RaftConfig, Snapshot, follower, replication
 from k8slab.domain.raft.messages import Entry
-from k8slab.experiments.raft_conformance.codec import Json, entries_in, entries_out, name, number
-from k8slab.experiments.raft_conformance.member import sent_by
-from k8slab.experiments.raft_conformance.outcome import Case, Outcome, compared
+from k8slab.experiments.conformance.raft.codec import Json, entries_in, entries_out, name, number
+from k8slab.experiments.conformance.raft.member import sent_by
+from k8slab.experiments.conformance.raft.outcome import Case, Outcome, compared
 
 _ME: Final = 1
 

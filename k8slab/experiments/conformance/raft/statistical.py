@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from k8slab.domain.raft import Raft, RaftConfig
 from k8slab.errors import InputError
-from k8slab.experiments.raft_conformance.codec import Json, name
-from k8slab.experiments.raft_conformance.outcome import Case, Outcome
-from k8slab.simulation.elections import Elections, after_crash, split_share, split_votes, wide_area
+from k8slab.experiments.conformance.raft.codec import Json, name
+from k8slab.experiments.conformance.raft.outcome import Case, Outcome
+from k8slab.simulation.raft.elections import Elections, after_crash, split_share, split_votes, wide_area
 
 _SEED: Final = 7
 # So many times the trials asked for: a tolerance is for the model, not for its noise.

@@ -7,23 +7,23 @@ from pathlib import Path
 from typing import Any, Final
 
 from k8slab.errors import InputError
-from k8slab.experiments.conformance import Case, Difference, Outcome, records
-from k8slab.experiments.raft_conformance import chance, cluster, member, paper, pure
-from k8slab.experiments.raft_conformance.outcome import Outcome as Judged
-from k8slab.experiments.raft_conformance.outcome import Tier
+from k8slab.experiments.conformance.raft import cluster, components, member, paper, statistical
+from k8slab.experiments.conformance.raft.outcome import Outcome as Judged
+from k8slab.experiments.conformance.raft.outcome import Tier
+from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
 
 _JUDGES: Final[dict[str, Callable[[dict[str, Any]], Judged]]] = {
-    "quorum": pure.judge_quorum,
-    "confchange": pure.judge_confchange,
-    "log": pure.judge_log,
-    "progress": pure.judge_progress,
+    "quorum": components.judge_quorum,
+    "confchange": components.judge_confchange,
+    "log": components.judge_log,
+    "progress": components.judge_progress,
     "paper": paper.judge_paper,
     "transition": member.judge_transition,
     "node": member.judge_node,
     "network": member.judge_network,
     "script": cluster.judge_script,
     "schedule": cluster.judge_schedule,
-    "statistical": chance.judge_statistical,
+    "statistical": statistical.judge_statistical,
 }
 # How much of a case has to be equal, as its judge says it.
 _TIERS: Final[dict[Tier, str]] = {

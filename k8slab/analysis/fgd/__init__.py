@@ -1,0 +1,1 @@
+"""GPU fragmentation metrics and the figures of the FGD study."""

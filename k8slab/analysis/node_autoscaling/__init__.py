@@ -1,0 +1,1 @@
+"""Frames and plots of node counts, node cost and backtests."""

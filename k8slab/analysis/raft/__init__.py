@@ -1,0 +1,1 @@
+"""Frames, plots and animations of Raft runs and of the simulated store."""

@@ -1,0 +1,1 @@
+"""Frames, plots and the report of a simulation run."""

@@ -1,0 +1,1 @@
+"""Plots and the report of placements and policy comparisons."""

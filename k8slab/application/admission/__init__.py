@@ -1,0 +1,5 @@
+"""Admission control: resource quotas, limit ranges and priority classes."""
+
+from k8slab._lazy import lazy_getattr
+
+__getattr__ = lazy_getattr(__name__)

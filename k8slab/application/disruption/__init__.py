@@ -1,0 +1,1 @@
+"""Evictions, drains, disruption budgets and the descheduler."""

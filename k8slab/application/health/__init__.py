@@ -1,0 +1,1 @@
+"""Health monitoring and self-healing of pods and nodes."""

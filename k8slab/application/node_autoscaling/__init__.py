@@ -1,0 +1,1 @@
+"""The cluster-autoscaler and Karpenter controllers, and the code that they share."""

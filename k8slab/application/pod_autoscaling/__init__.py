@@ -1,0 +1,1 @@
+"""The horizontal, vertical and threshold autoscalers."""

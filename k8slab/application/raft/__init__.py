@@ -1,0 +1,1 @@
+"""Replication of orchestrator commands through Raft."""

@@ -1,0 +1,1 @@
+"""The event calendar and control loop that run all controllers."""

@@ -1,0 +1,1 @@
+"""Schedulers, the scheduling queue and preemption."""

@@ -1,0 +1,1 @@
+"""The controller for Deployments, StatefulSets, Jobs and DaemonSets."""

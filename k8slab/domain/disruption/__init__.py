@@ -1,0 +1,5 @@
+"""Rules for disruption budgets and descheduling."""
+
+from k8slab._lazy import lazy_getattr
+
+__getattr__ = lazy_getattr(__name__)

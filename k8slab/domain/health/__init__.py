@@ -1,0 +1,1 @@
+"""Rules for failure detection, probes, restarts and the node lifecycle."""

@@ -1,0 +1,1 @@
+"""Rules of cluster-autoscaler and Karpenter."""

@@ -1,0 +1,1 @@
+"""Rules of the horizontal, vertical and threshold autoscalers."""

@@ -1,0 +1,1 @@
+"""Raft ablations and soak tests."""

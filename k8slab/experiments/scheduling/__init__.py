@@ -1,0 +1,1 @@
+"""Placements, policy comparisons, explanations and what-if analyses."""

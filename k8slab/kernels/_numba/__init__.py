@@ -1,0 +1,1 @@
+"""Compilation and caching of kernels. This package holds the code that depends on numba internals."""

@@ -1,0 +1,1 @@
+"""Kernels for the scheduling simulations of cluster-autoscaler and Karpenter."""

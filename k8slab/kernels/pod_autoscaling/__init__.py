@@ -1,0 +1,1 @@
+"""Kernels for pod usage and for horizontal and vertical autoscaling."""

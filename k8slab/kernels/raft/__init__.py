@@ -1,0 +1,1 @@
+"""Compiled models of Raft elections and replication."""

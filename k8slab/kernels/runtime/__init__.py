@@ -1,0 +1,1 @@
+"""Kernels for the simulation event loop and for fast-forwarding."""

@@ -1,0 +1,1 @@
+"""Placement on a cluster state that changes between decisions."""

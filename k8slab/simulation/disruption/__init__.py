@@ -1,0 +1,1 @@
+"""Drains, evictions and descheduling in a simulation."""

@@ -1,0 +1,1 @@
+"""Instance types, the simulated cloud provider and node autoscalers."""

@@ -1,0 +1,1 @@
+"""Pod autoscalers and the metrics that they read in a simulation."""

@@ -1,0 +1,1 @@
+"""Simulated Raft clusters and the replicated store of a simulation."""

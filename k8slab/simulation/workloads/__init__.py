@@ -1,0 +1,5 @@
+"""Simulated workloads: arrivals, lifetimes, usage and availability."""
+
+from k8slab._lazy import lazy_getattr
+
+__getattr__ = lazy_getattr(__name__)
