@@ -255,10 +255,10 @@ class _Asking:
         free = (state.allocatable - state.requested)[:, others]
         fitting = free >= request[:, None]
         if fitting[asks].all(axis=0).any():
-            row = self._rows[place : place + 1]
-            if not (fitting[asks].all(axis=0) & fits.has_devices(int(row[0]))[others]).any():
+            pod_rows = self._rows[place : place + 1]
+            if not (fitting[asks].all(axis=0) & fits.has_devices(int(pod_rows[0]))[others]).any():
                 return ROOM, "no other node has enough free GPU devices"
-            only_devices = fits.needs_devices(request[None])[0] and state.plain(row)[0]
+            only_devices = fits.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
             if fits.relational[pod_class] and not only_devices:
                 return AFFINITY, "the rules about other pods leave no other node"
             return ROOM, "the room is taken by other pods of this node"

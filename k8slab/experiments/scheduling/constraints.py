@@ -160,7 +160,7 @@ class Constraints:
     def _models(self) -> Iterator[Constraint]:
         asked = int(self._pods.requests[0] @ milli_units(self._nodes.schema.names))
         models = accepted((self._pods.labels.get(SPEC_LABEL) or Codes.none(1))[0] or "") if asked else []
-        if models and (self._filter(GpuDevices) or self._filter(GpuModelFit)):
+        if models and any(isinstance(item, GpuDevices | GpuModelFit) for item in self._policy.filters):
             yield Constraint("gpu model", True, "|".join(models), f"it accepted other GPUs than {joined(models)}")
 
     def _about_pods(self) -> Iterator[Constraint]:

@@ -393,7 +393,8 @@ class Placement:
         failed = failed[np.argsort(self._arrival_of[failed])]
         pods = self._pods
         # Pods that ask the same but may go elsewhere fail for reasons of their own.
-        kinds = [pods.specs.codes[failed], pods.tolerations.codes[failed], self.policy.profile_indices(pods)[failed]]
+        kinds: list[npt.NDArray[Any]] = [pods.specs.codes[failed], pods.tolerations.codes[failed]]
+        kinds += [self.policy.profile_indices(pods)[failed]]
         kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
         shapes, first, counts = _distinct(np.column_stack([pods.requests[failed], *kinds]))
         kept = np.sort(np.argsort(-counts, kind="stable")[:limit])

@@ -204,7 +204,7 @@ def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
         return (*wanted, spec.images, bool(spec.gates))
 
     wished, _ = by_spec(pods, first, wishes)
-    keys = [pods.tolerations.codes[first], wished, model_codes(pods)[first]]
+    keys: list[npt.NDArray[Any]] = [pods.tolerations.codes[first], wished, model_codes(pods)[first]]
     site, sample = grouped(np.column_stack(keys).astype(np.int64))
     return site, first[sample]
 

@@ -75,6 +75,8 @@ class Victims:
     there.
     """
 
+    _work: Work
+
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
         self._policy = policy
         self._state = state
@@ -260,7 +262,7 @@ class Victims:
         self._at = np.full(pods, -1, dtype=np.int32)
         self._nodes: Nodes = empty_nodes(nothing, nothing)
         self._guests = Guests(np.empty((pods, HELD + resources), dtype=np.int64), *protected([], 0))
-        self._work: Work = work_for(nothing.shape, pods, ())
+        self._work = work_for(nothing.shape, pods, ())
         self._searches = Searches(self._policy, state.schema, nodes)
         self._meant = None
 

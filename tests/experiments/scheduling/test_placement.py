@@ -648,7 +648,7 @@ def test_what_is_no_cluster_or_workload_is_refused_by_name() -> None:
         k8slab.compare(cluster, workload.to_frame())  # type: ignore[arg-type]
     with pytest.raises(InputError, match="other is a int; wanted a Placement"):
         k8slab.schedule(cluster, workload).diff(3)  # type: ignore[arg-type]
-    with pytest.raises(InputError, match="workers=0: wanted 1 or more"):
+    with pytest.raises(InputError, match="workers=0: expected 1 or more"):
         k8slab.compare(cluster, workload, workers=0)
 
 
