@@ -17,7 +17,7 @@ import k8slab
 from benchmarks.measuring import digest, peak_bytes
 from benchmarks.prototype import prototype
 from k8slab.experiments.scheduling.placement import columns
-from k8slab.policies.policy import Decisions
+from k8slab.policies.results import Decisions
 
 
 class Row(NamedTuple):

@@ -190,7 +190,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
 
 
 def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
-    from k8slab.experiments.runtime.run import named, shown
+    from k8slab.analysis.runtime.metric_text import named, shown
 
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
     table.add_column("", no_wrap=True)

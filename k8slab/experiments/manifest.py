@@ -117,8 +117,8 @@ def _plugins(entry: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 
 def _rebuilt(entry: Mapping[str, Any]) -> Policy:
     from k8slab.policies import Policy
-    from k8slab.policies.policy import check_ties
     from k8slab.policies.sampling import Sampling
+    from k8slab.policies.ties import check_ties
 
     if "profiles" in entry:
         profiles = [replace(_rebuilt(one), scheduler_name=one["scheduler_name"]) for one in entry["profiles"]]

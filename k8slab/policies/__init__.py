@@ -13,8 +13,10 @@ from typing import Any, Final
 from k8slab._lazy import lazy_getattr
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
-from k8slab.policies.policy import Decisions, Evaluation, Path, Policy, Ties
+from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
+from k8slab.policies.results import Decisions, Evaluation, Path
+from k8slab.policies.ties import Ties
 from k8slab.policies.user import array, filter_plugin, kernel, label, score_plugin, taint
 
 __all__ = [

@@ -158,7 +158,7 @@ class DeviceTable(GpuAllocation):
         return super()._can_return(crowd, pod, node) and bool(is_free)
 
     def _choose(self, crowd: Crowd, pod: int, node: int) -> tuple[Ints, Ints]:
-        from k8slab.policies.policy import draw01
+        from k8slab.policies.ties import draw01
 
         free, want = self.free[node], int(self.pods[crowd].want[pod])
         enough = np.flatnonzero(free >= want)

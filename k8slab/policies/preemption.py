@@ -24,7 +24,7 @@ from k8slab.policies.plugins.base import STATUS, SUCCESS, UNRESOLVABLE, UNSCHEDU
 from k8slab.policies.snapshot import Guest, Snapshot
 
 if TYPE_CHECKING:
-    from k8slab.policies.policy import Evaluation
+    from k8slab.policies.results import Evaluation
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 # Where all victims' priorities are added up, so that each more victim counts.

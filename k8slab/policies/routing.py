@@ -19,9 +19,11 @@ from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.policies.plugins import Filter, Score
-from k8slab.policies.policy import Evaluation, Policy, Ties
+from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption, Preemption
+from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserFilter
 from k8slab.units import counted, joined
 

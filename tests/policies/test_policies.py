@@ -14,7 +14,7 @@ from k8slab.domain.columns import NOT_STARTED, Codes, Names, NodeColumns, PodCol
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.policies.engine import dispatch, tree
-from k8slab.policies.policy import draw01
+from k8slab.policies.ties import draw01
 from tests.reference import naive
 from tests.support.strategies import EXACT, clusters, examples, problems, workloads
 from tests.support.taints import dislikes

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.analysis import style
+from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -20,8 +21,6 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
 
     x, y : metrics of the backtest, less being better. UnknownName for one that it hasn't.
     """
-    from k8slab.experiments.node_autoscaling.backtest import METRICS
-
     none_beats = result.pareto(x, y)
     ax = style.new_axes(ax, 7.6, 4.6)
     means = result.frame.groupby("autoscaler", sort=False)[[x, y]].mean()

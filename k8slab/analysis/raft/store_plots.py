@@ -11,7 +11,7 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.run_plots import note_of, time_of
+from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import pandas as pd
 from matplotlib.figure import Figure
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.run_plots import note_of, time_of
+from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:

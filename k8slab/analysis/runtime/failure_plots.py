@@ -9,7 +9,7 @@ import numpy.typing as npt
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.run_plots import note_of, time_of
+from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 

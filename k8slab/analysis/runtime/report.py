@@ -11,6 +11,7 @@ from k8slab.analysis.node_autoscaling import node_plots
 from k8slab.analysis.page import picture, template, whole_picture
 from k8slab.analysis.raft import store_plots
 from k8slab.analysis.runtime import autoscaling_plots, failure_plots, run_plots
+from k8slab.analysis.runtime.metric_text import named, shown
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -130,8 +131,6 @@ def _of_the_store(run: Run) -> list[dict[str, Any]]:
 
 
 def _rows(run: Run, against: Counterfactual | None) -> list[dict[str, Any]]:
-    from k8slab.experiments.runtime.run import named, shown
-
     beside = {} if against is None else {row.metric: row for row in against.frame.itertuples()}
     rows = []
     for name, (value, unit) in run.metrics.items():
@@ -158,8 +157,6 @@ def _note(run: Run, against: Counterfactual | None) -> str:
 
 
 def _differs(row: Any, unit: str) -> str:
-    from k8slab.experiments.runtime.run import shown
-
     if not row.low < row.high:
         return shown(row.difference, unit)
     return f"{shown(row.difference, unit)} ({shown(row.low, unit)} to {shown(row.high, unit)})"

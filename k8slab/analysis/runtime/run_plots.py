@@ -10,14 +10,12 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.domain.instants import SECOND_NS
+from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.errors import InputError
-from k8slab.units import format_duration
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
-_DAY_S = 86_400
 
 
 def timeline(run: Run, ax: Axes | None = None) -> Axes:
@@ -140,17 +138,3 @@ class RunPlots:
 def _resources(run: Run) -> list[str]:
     columns = run.frames.utilization.columns
     return [name.removesuffix("_requested_percent") for name in columns if name.endswith("_requested_percent")]
-
-
-def time_of(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
-    """The bins' edges in a unit for people."""
-    edges = np.append(start_ns, end_ns[-1]) / SECOND_NS
-    for unit, size in (("days", _DAY_S), ("hours", 3600), ("minutes", 60)):
-        if edges[-1] >= 3 * size:
-            return edges / size, unit
-    return edges, "s"
-
-
-def note_of(run: Run) -> str:
-    setup = run.simulation
-    return f"{setup.policy.name}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {setup.seed}."

@@ -21,7 +21,7 @@ from k8slab.policies.plugins import (
     NodeUnschedulable,
     TaintToleration,
 )
-from k8slab.policies.policy import Evaluation
+from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:

@@ -20,8 +20,9 @@ from k8slab.errors import K8slabError
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.hints import hints_of
 from k8slab.policies.plugins import SchedulingGates
-from k8slab.policies.policy import Evaluation, check_seed
+from k8slab.policies.policy import check_seed
 from k8slab.policies.preemption import Preemption
+from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
 
 if TYPE_CHECKING:

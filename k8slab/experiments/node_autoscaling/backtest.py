@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.domain.api_parsing import listed
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
@@ -28,20 +29,6 @@ if TYPE_CHECKING:
 
     from k8slab.datasets import Cluster
 
-METRICS: Final[Mapping[str, str]] = {
-    "cost": "money",
-    "node_hours": "node h",
-    "pending_mean": "s",
-    "pending_p50": "s",
-    "pending_p95": "s",
-    "pending_p99": "s",
-    "slo_missed": "pods",
-    "slo_missed_percent": "percent of pods",
-    "evictions": "pods",
-    "nodes_launched": "nodes",
-    "nodes_removed": "nodes",
-    "pods_never_placed": "pods",
-}
 Autoscalers = Any | Sequence[Any]
 
 

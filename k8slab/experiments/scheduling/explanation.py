@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.experiments.scheduling.smallest_change import SmallestChange
     from k8slab.policies import Evaluation
-    from k8slab.policies.policy import Eviction
     from k8slab.policies.preemption import Preemption
+    from k8slab.policies.results import Eviction
     from k8slab.policies.snapshot import Snapshot
 
 # What a node is told that a search didn't come to, where a policy samples nodes.

@@ -23,10 +23,12 @@ from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.policy import Eviction, check_seed, check_ties
+from k8slab.policies.policy import check_seed
 from k8slab.policies.preemption import use_budgets
+from k8slab.policies.results import Eviction
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.snapshot import Guest, Snapshot
+from k8slab.policies.ties import check_ties
 from k8slab.units import counted
 
 if TYPE_CHECKING:

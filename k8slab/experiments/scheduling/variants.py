@@ -32,8 +32,9 @@ from k8slab.experiments.scheduling.placement import (
 from k8slab.experiments.scheduling.placement_metrics import measured_row
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
-from k8slab.policies.policy import check_seed, check_ties
+from k8slab.policies.policy import check_seed
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
+from k8slab.policies.ties import check_ties
 from k8slab.units import counted
 
 if TYPE_CHECKING:

@@ -18,13 +18,14 @@ from k8slab.policies import plugins
 from k8slab.policies.filtering import Filtering
 from k8slab.policies.plugins import Decision, Floats, Mask, Score
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.policy import Policy, Ties
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserFilter, UserScore
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.fused_score import Pair
     from k8slab.kernels.scheduling.scores import Scoring
+    from k8slab.policies.policy import Policy
 
 _EXACT: Final = 2**53
 _BATCH_SECONDS: Final = 0.1

@@ -14,7 +14,7 @@ All decide alike, bit for bit; tests say so.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, get_args
+from typing import TYPE_CHECKING, Final, get_args
 
 from k8slab.domain.columns import Ints, NodeColumns, PodColumns
 from k8slab.errors import InputError
@@ -35,9 +35,13 @@ from k8slab.policies.engine.preemption import may_preempt, most_dry_runs
 from k8slab.policies.engine.routed_scan import RoutedScan
 from k8slab.policies.engine.stepwise import Run, place_stepwise
 from k8slab.policies.engine.tree import place_by_tree, tree_is_faster
-from k8slab.policies.policy import Decisions, Path, Policy, Ties
+from k8slab.policies.results import Decisions, Path
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserScore
+
+if TYPE_CHECKING:
+    from k8slab.policies.policy import Policy
 
 # Up to here numpy answers sooner than numba has loaded.
 SMALL_PODS: Final = 512

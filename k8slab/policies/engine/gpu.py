@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.policies import plugins
 from k8slab.policies.engine.stepwise import Run
-from k8slab.policies.policy import Decisions
+from k8slab.policies.results import Decisions
 
 _PLAIN: Final = (
     plugins.NodeUnschedulable,

@@ -18,7 +18,7 @@ from k8slab.policies.engine.compiled import Problem, grouped, in_batches, pair_o
 from k8slab.policies.engine.grouping import Grouping, rows_of
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import Run
-from k8slab.policies.policy import Decisions
+from k8slab.policies.results import Decisions
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.fused_score import Pair

@@ -25,12 +25,14 @@ from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS, Problem, allowed_nodes
 from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Mask
-from k8slab.policies.policy import Eviction, Policy, draw01
 from k8slab.policies.preemption import DefaultPreemption
+from k8slab.policies.results import Eviction
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import draw01
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, Guests, Known, Nodes, Work
+    from k8slab.policies.policy import Policy
 
 # How much is kept at most of what searches found; the oldest go first.
 KNOWN_BYTES: Final = int(os.environ.get("K8SLAB_PREEMPTION_BYTES", 2**27))

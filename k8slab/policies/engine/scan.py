@@ -28,13 +28,14 @@ from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Decision
 from k8slab.policies.plugins.inter_pod_affinity import Neighbour, Neighbours
 from k8slab.policies.plugins.pod_topology_spread import Spread, Spreads
-from k8slab.policies.policy import Decisions, Policy
+from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import Crowd, Snapshot
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.inter_pod import Relations
     from k8slab.kernels.scheduling.sampling import Sample
     from k8slab.kernels.scheduling.scan import Classes, Load, Sites
+    from k8slab.policies.policy import Policy
 
 SITE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
 _NO_SPREADS: Final = Spreads((), (), np.zeros(0, dtype=np.bool_))

@@ -12,12 +12,14 @@ import numpy as np
 from k8slab.domain.columns import Ints
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS
-from k8slab.policies.policy import Decisions, Evaluation, Eviction, Path, Policy, Ties
 from k8slab.policies.preemption import use_budgets
+from k8slab.policies.results import Decisions, Evaluation, Eviction, Path
 from k8slab.policies.snapshot import Guest, Snapshot, alike
+from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.gpu_fit import Gpus
+    from k8slab.policies.policy import Policy
 
 
 @dataclass(eq=False)

@@ -18,14 +18,16 @@ from k8slab.policies.engine.compiled import Problem, allowed_nodes, draws, group
 from k8slab.policies.engine.preemption import Preemptions, may_preempt
 from k8slab.policies.engine.stepwise import Run
 from k8slab.policies.plugins import Floats
-from k8slab.policies.policy import Decisions, Policy, Ties
+from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.blocks import Blocks
     from k8slab.kernels.scheduling.encoded_scores import Points
     from k8slab.kernels.scheduling.fused_score import Pair
     from k8slab.kernels.scheduling.tree import Leaves, Tree
+    from k8slab.policies.policy import Policy
 
 TREE_BYTES: Final = int(os.environ.get("K8SLAB_TREE_BYTES", 3 * 2**29))
 # The top of a tree: few rows, and a level whose nodes 16 bits can count.

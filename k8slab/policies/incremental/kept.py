@@ -26,7 +26,8 @@ from k8slab.policies.engine.tree import (
     verdicts_of,
 )
 from k8slab.policies.plugins import FINE, Floats
-from k8slab.policies.policy import Policy, Ties
+from k8slab.policies.policy import Policy
+from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.blocks import Blocks

@@ -15,7 +15,9 @@ from k8slab.errors import StateConflict
 from k8slab.policies.engine.dispatch import SMALL_PAIRS, SMALL_PODS, place
 from k8slab.policies.engine.stepwise import Run, place_stepwise
 from k8slab.policies.incremental.kept import Kept
-from k8slab.policies.policy import Decisions, Path, Policy, Ties, check_seed, check_ties
+from k8slab.policies.policy import Policy, check_seed
+from k8slab.policies.results import Decisions, Path
+from k8slab.policies.ties import Ties, check_ties
 
 # A pod of these is no longer where it was decided to go.
 _MOVES: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")

@@ -30,8 +30,10 @@ from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins import Mask, PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.policy import Evaluation, Policy, draw01
+from k8slab.policies.policy import Policy
+from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.ties import draw01
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, Known, Nodes, Work

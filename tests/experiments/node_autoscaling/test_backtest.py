@@ -7,9 +7,10 @@ import numpy as np
 import pytest
 
 import k8slab
+from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.node_autoscaling.backtest import METRICS, Backtest
+from k8slab.experiments.node_autoscaling.backtest import Backtest
 from k8slab.simulation import (
     ClusterAutoscaler,
     Deployment,

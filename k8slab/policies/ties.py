@@ -1,0 +1,34 @@
+"""Tie-breaking among nodes with equal scores."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from k8slab.errors import UnknownName
+
+Ties = Literal["lowest", "random"]
+TIES = ("lowest", "random")
+_WORD = 2**64
+
+
+def _mix(x: int) -> int:
+    x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) % _WORD
+    x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) % _WORD
+    return x ^ (x >> 31)
+
+
+def draw01(seed: int, pod_row: int) -> float:
+    """A number in [0, 1) from seed and pod alone: the same as kernels.choice.draw01.
+
+    >>> draw01(0, 0) == draw01(0, 0) != draw01(0, 1)
+    True
+    """
+    golden = 0x9E3779B97F4A7C15
+    return float(_mix((_mix((seed + golden) % _WORD) + golden * (pod_row + 1)) % _WORD) >> 11) * 2.0**-53
+
+
+def check_ties(ties: str) -> Ties:
+    """A tie rule by its name. Raises UnknownName."""
+    if ties not in TIES:
+        raise UnknownName("tie rule", ties, TIES)
+    return "random" if ties == "random" else "lowest"
