@@ -11,7 +11,8 @@ import pandas as pd
 
 from k8slab.analysis.frames import percent_column, resource_column
 from k8slab.datasets import ZONE
-from k8slab.domain.columns import Codes, Ints, to_read
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, to_read
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.kernels import utilization as kernels
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.experiments.scheduling.placement import Placement
 
-Floats = npt.NDArray[np.float64]
 QUANTILES: Final = (0, 5, 25, 50, 75, 95, 100)
 
 

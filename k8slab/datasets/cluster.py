@@ -19,7 +19,8 @@ from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import taints_text
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
-from k8slab.domain.columns import NOT_STARTED, Codes, Ints, Names, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NOT_STARTED, Codes, Names, Taints
 from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, asked_units
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images

@@ -18,7 +18,8 @@ import numpy as np
 from k8slab import limits
 from k8slab.datasets import _parts
 from k8slab.datasets.workload import Workload
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError

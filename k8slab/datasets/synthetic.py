@@ -9,7 +9,8 @@ import numpy.typing as npt
 
 from k8slab.datasets import _parts
 from k8slab.datasets._parts import checked_count
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError

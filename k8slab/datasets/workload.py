@@ -17,7 +17,8 @@ from k8slab.datasets.tables.frames import read_workload, workload_frame
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import tolerations_text
-from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Ints, Names, PodColumns, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Names, PodColumns, Tolerations
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema

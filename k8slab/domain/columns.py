@@ -12,13 +12,13 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING, ApiObjects
+from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import Devices, Held
 from k8slab.domain.pod_spec import PLAIN, Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
 
 V = TypeVar("V", bound=Hashable)
 S = TypeVar("S", bound=np.generic)
-Ints = npt.NDArray[np.int64]
 Codes32 = npt.NDArray[np.int32]
 
 # What PodColumns.leaving holds: the pod stays, is being deleted, or is being deleted to make room for another.

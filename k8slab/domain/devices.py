@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Ints
 from k8slab.domain.resources import GPU
 
-Ints = npt.NDArray[np.int64]
 WHOLE: Final = 1000  # milli of a GPU
 MOST_DEVICES: Final = 63  # of a node: the bits of an int64 that says which devices a pod has
 # Milli-GPU, or whole devices as Kubernetes' device plug-in counts them -> milli in one.

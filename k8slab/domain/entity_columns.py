@@ -8,7 +8,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NOT_STARTED, Codes, Ints, Names, NodeColumns, PodColumns, Taints, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NOT_STARTED, Codes, Names, NodeColumns, PodColumns, Taints, Tolerations
 from k8slab.domain.models import NODE_STATES, Node, NodeState, Pod, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema

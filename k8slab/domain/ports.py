@@ -13,17 +13,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.columns import (
-    NOT_STARTED,
-    Codes,
-    Codes32,
-    Ints,
-    Names,
-    NodeColumns,
-    PodColumns,
-    Taints,
-    Tolerations,
-)
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NOT_STARTED, Codes, Codes32, Names, NodeColumns, PodColumns, Taints, Tolerations
 from k8slab.domain.models import (
     AutoScalingConfig,
     Node,

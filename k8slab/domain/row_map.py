@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 
 V = TypeVar("V")
 

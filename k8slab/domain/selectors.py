@@ -8,12 +8,11 @@ from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
+from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, Requirement, Selector
 
-Mask = npt.NDArray[np.bool_]
 _LABEL_VALUE: Final = re.compile(r"(?:[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?")
 _INTEGER: Final = re.compile(r"[+-]?[0-9]+")
 _INT64: Final = 2**63

@@ -34,7 +34,8 @@ from typing import Final, Literal
 import numpy as np
 import numpy.typing as npt
 
-Floats = npt.NDArray[np.float64]
+from k8slab.domain.arrays import Floats
+
 Verdict = Literal["higher", "lower", "equal", "not distinguishable", "too few seeds"]
 
 CONFIDENCE: Final = 0.95

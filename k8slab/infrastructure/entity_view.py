@@ -25,7 +25,8 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, NodeColumns, PodColumns
 from k8slab.domain.entity_columns import (
     allocatable_of,
     bytes_of,

@@ -9,7 +9,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, TimePort
 from k8slab.domain.resources import CPU, MEMORY

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.devices import GPU_MEMORY, MODEL_LABELS, MOST_DEVICES, WHOLE, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError

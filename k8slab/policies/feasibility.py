@@ -12,7 +12,8 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import (
     MOST_DEVICES,
     SLICE_LABEL,
@@ -26,7 +27,7 @@ from k8slab.domain.devices import (
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import UnknownName
 from k8slab.policies.filtering import Filtering
-from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, GpuModelFit, Mask, NodeResourcesFit
+from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, GpuModelFit, NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Snapshot
 

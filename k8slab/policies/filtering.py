@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Mask, Refusal, asks
+from k8slab.domain.arrays import Mask
+from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Refusal, asks
 
 Told = tuple[tuple[int, Refusal], ...]
 

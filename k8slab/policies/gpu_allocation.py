@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints, NodeColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.devices import (
     SLICE_LABEL,
     SLICING_LABEL,
@@ -21,7 +22,7 @@ from k8slab.domain.devices import (
     sliced,
     tracked_devices,
 )
-from k8slab.policies.snapshot import Crowd, Mask, Snapshot
+from k8slab.policies.snapshot import Crowd, Snapshot
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.gpu_fit import Gpus

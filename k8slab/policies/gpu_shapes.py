@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes
 from k8slab.domain.devices import MOST_DEVICES, SPEC_LABEL, WHOLE, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
@@ -18,7 +18,6 @@ from k8slab.policies.snapshot import numbered
 
 TYPICAL_PERCENT: Final = 95
 
-Mask = npt.NDArray[np.bool_]
 Shape = tuple[int, int, int, str]  # mCPU, milli of each device, devices, accepted models joined by |
 Counted = tuple[int, int, int, str, int]  # the same and how many pods have it
 

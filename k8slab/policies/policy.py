@@ -8,7 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.policies.filtering import Filtering
 from k8slab.policies.plugins import (
@@ -16,8 +17,6 @@ from k8slab.policies.plugins import (
     UNRESOLVABLE,
     Decision,
     Filter,
-    Floats,
-    Mask,
     NodeResourcesFit,
     SchedulingGates,
     Score,

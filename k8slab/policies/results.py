@@ -9,8 +9,9 @@ from typing import Literal, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.policies.filtering import PreFilter, fit_message
-from k8slab.policies.plugins import Floats, Mask, Refusal
+from k8slab.policies.plugins import Refusal
 
 Path = Literal["tree", "groups", "scan", "stepwise"]
 

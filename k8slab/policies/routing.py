@@ -14,7 +14,8 @@ from typing import Any, Final, Protocol
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError

@@ -6,12 +6,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.errors import InputError
 
-Mask = npt.NDArray[np.bool_]
 # Of each pair the first wins where a node has both.
 _REGION: Final = ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region")
 _ZONE: Final = ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone")

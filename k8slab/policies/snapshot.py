@@ -16,13 +16,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PlacedPods, PodColumns, Tolerations
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PLAIN, HostPort, PodSpec, Selector
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies.sampling import node_order
-
-Mask = npt.NDArray[np.bool_]
 
 
 @dataclass(frozen=True, eq=False)

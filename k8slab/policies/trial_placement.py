@@ -11,11 +11,11 @@ from dataclasses import replace
 
 import numpy as np
 
-from k8slab.domain.columns import Ints, NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
 from k8slab.domain.devices import Held
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.policies.plugins import Mask
 from k8slab.policies.plugins.pod_topology_spread import SKEWED
 from k8slab.policies.policy import Policy
 

@@ -13,10 +13,11 @@ from typing import Any, Final, Literal
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies.plugins import Decision, Floats, Refusal
+from k8slab.policies.plugins import Decision, Refusal
 from k8slab.policies.plugins.base import scaled_to_100
 from k8slab.policies.source_code import code_hash
 

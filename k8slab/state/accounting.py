@@ -5,7 +5,8 @@ from __future__ import annotations
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, Held
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import NotEnoughCapacity, StateConflict

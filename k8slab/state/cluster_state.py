@@ -8,7 +8,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import VERBS
 from k8slab.errors import StateConflict
 from k8slab.state.bound_rows import BoundRows

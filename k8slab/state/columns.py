@@ -9,7 +9,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING, ApiObjects
-from k8slab.domain.columns import NEVER, NOT_STARTED, Ints, Names, Taints, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
 from k8slab.domain.devices import Devices, Held
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.pod_spec import Images, PodSpec

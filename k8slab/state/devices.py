@@ -7,7 +7,8 @@ from collections.abc import Sequence
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.devices import (
     SLICINGS,
     Devices,

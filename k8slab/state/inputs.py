@@ -8,7 +8,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names
 from k8slab.domain.resources import LARGEST_AMOUNT
 from k8slab.errors import InputError, StateConflict
 from k8slab.state.tables import NameTable

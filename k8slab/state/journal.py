@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import VERBS, Change, Record
 from k8slab.errors import StateConflict
 
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
 
 _FEW: Final = 256
 _CODE: Final = {verb: code for code, verb in enumerate(VERBS)}
-Ints = npt.NDArray[np.int64]
 Rows = int | Ints
 _FIELDS: Final = (("time_ns", np.int64), ("verb", np.int8), ("pod_row", np.int64), ("node_row", np.int64),
                   ("value", np.int64))  # fmt: skip

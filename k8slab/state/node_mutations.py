@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, Names, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names, Taints
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import Images
 from k8slab.errors import StateConflict

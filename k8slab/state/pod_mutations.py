@@ -8,7 +8,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Ints, Names, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names, Tolerations
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import StateConflict

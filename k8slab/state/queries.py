@@ -7,7 +7,8 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PlacedPods, PodColumns, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taints
 from k8slab.domain.devices import Held
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec

@@ -8,7 +8,8 @@ from typing import Any, Generic, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names
 
 V = TypeVar("V", bound=Hashable)
 

@@ -9,7 +9,8 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import texts
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 
 if TYPE_CHECKING:

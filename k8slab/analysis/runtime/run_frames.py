@@ -9,7 +9,8 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.domain.pod_spec import ZONE

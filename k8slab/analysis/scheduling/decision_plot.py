@@ -6,15 +6,14 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
-import numpy.typing as npt
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
+from k8slab.domain.arrays import Floats
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.explanation import Explanation
 
-Floats = npt.NDArray[np.float64]
 _SUFFIX: Final = ":weighted"
 _LOOKS: Final[tuple[dict[str, Any], ...]] = (
     {"color": style.ACCENT},

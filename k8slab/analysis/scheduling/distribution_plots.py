@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Union, cast
 
 import numpy as np
-import numpy.typing as npt
 import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.utilization import stranded, utilization
+from k8slab.domain.arrays import Floats
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, UnknownName
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 Placements = Union["Placement", Mapping[str, "Placement"], Iterable["Placement"]]
-Floats = npt.NDArray[np.float64]
 
 
 def utilization_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:

@@ -15,14 +15,13 @@ from matplotlib.patches import Patch
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.utilization import all_pods, in_one_schema, node_usage, stranded_amounts, utilization
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import CPU, PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
-Floats = npt.NDArray[np.float64]
 # One hue from light to dark: size is an order, and lightness shows it to everyone.
 _SHADES: Final = ("#c6dbef", "#85b9dc", "#3f8ac2", "#0b559f")
 _FOREIGN, _FREE, _STRANDED, _EDGE, _MISSING = "#9a9a9a", "#f3f3f3", style.SECOND, "#8a8a8a", "#cccccc"

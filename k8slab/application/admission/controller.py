@@ -18,7 +18,8 @@ from k8slab.domain.admission.quota import AdmissionRequest, ResourceQuota, admit
 from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_zero
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.admission.usage import counts, pod_usage
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort

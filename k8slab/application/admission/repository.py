@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.application.admission.controller import Admission, Limits
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import check_pod, request_of, spec_of
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import ClockPort, ClusterStatePort, PodRepositoryPort

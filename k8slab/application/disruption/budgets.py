@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER, Ints, with_room
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.disruption.budgets import (
     BudgetPod,
     BudgetSpec,

@@ -14,7 +14,8 @@ from k8slab.application.disruption.evictor import CORDONED, READY, Evictor
 from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.running_pods import MOVES, RunningPods
 from k8slab.application.runtime.calendar import Rank, Ticks
-from k8slab.domain.columns import Ints, PodColumns, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import PodColumns, Tolerations
 from k8slab.domain.disruption.descheduling import (
     Evict,
     Movable,

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import LEAVING, Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import LEAVING
 from k8slab.domain.disruption.budgets import Eviction
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.instants import SECOND_NS
@@ -27,7 +27,6 @@ GRACE_NS: Final = 30 * SECOND_NS
 RETRY_NS: Final = 5 * SECOND_NS
 READY: Final = NODE_STATES.index(NodeState.READY)
 CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
-Mask = npt.NDArray[np.bool_]
 # Codes into LEAVING.
 DELETED: Final = LEAVING.index("deleted")
 PREEMPTED: Final = LEAVING.index("preempted")

@@ -14,7 +14,7 @@ from k8slab.application.health.pod_prober import PodProber, ready_after
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.application.workloads.controller import WorkloadController
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import Pod

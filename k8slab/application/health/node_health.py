@@ -9,7 +9,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.health.node_lifecycle.heartbeats import STATUS_UNKNOWN
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, HeartbeatPort

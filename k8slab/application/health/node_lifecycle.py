@@ -10,7 +10,8 @@ import numpy as np
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import Ints, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Taints
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
 from k8slab.domain.health.node_lifecycle.node_taints import (
     UNSCHEDULABLE,

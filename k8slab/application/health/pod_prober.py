@@ -11,7 +11,8 @@ import numpy.typing as npt
 
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER, Codes32, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.health.probe_times import Life, Probes, verdicts
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap

@@ -7,7 +7,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, moves_on, restart_after_exit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase

@@ -19,7 +19,8 @@ from k8slab.application.node_autoscaling.running_pods import PodKinds
 from k8slab.application.node_autoscaling.scale_down import ScaleDown, ScaleDownRules
 from k8slab.application.node_autoscaling.scale_up import ScaleUp, ScaleUpLimits, ScaleUpPlan
 from k8slab.application.runtime.calendar import Rank, Ticks
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption

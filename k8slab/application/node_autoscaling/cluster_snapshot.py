@@ -15,7 +15,8 @@ from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
 from k8slab.application.node_autoscaling.running_pods import Kinds, PodKinds
-from k8slab.domain.columns import Codes32, Ints, NodeColumns, with_room
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes32, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import OF_CONTAINERS, VERBS, ClusterStatePort, Record
 from k8slab.policies.trial_placement import without_pods
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import Snapshot
     from k8slab.kernels.node_autoscaling.scale_down import Nodes
 
-Mask = npt.NDArray[np.bool_]
 _NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
 _OF_CONTAINERS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
 # After any other verb a node has what it had, less what pods took and with what they gave back.

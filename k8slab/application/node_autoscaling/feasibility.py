@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes32, Ints, NodeColumns, PodColumns, with_room
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes32, NodeColumns, PodColumns, with_room
 from k8slab.domain.devices import asked_units
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
@@ -24,7 +24,6 @@ from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, N
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 
-Mask = npt.NDArray[np.bool_]
 _READY = NODE_STATES.index(NodeState.READY)
 _NODE_UPDATED, _POD_UPDATED = map(VERBS.index, ("NODE_UPDATED", "POD_UPDATED"))
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import is_gpu

@@ -11,7 +11,8 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import PodKinds
-from k8slab.domain.columns import NEVER, Ints, Taint
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 

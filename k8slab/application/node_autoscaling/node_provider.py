@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from k8slab.domain.columns import Codes32, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes32
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab import kernels
-from k8slab.domain.columns import Ints, with_room
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import with_room
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
 if TYPE_CHECKING:

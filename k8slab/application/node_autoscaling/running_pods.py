@@ -8,7 +8,8 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, PodColumns, with_room
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, PodColumns, with_room
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec

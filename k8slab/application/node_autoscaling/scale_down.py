@@ -16,7 +16,8 @@ from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
 from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, Kinds, PodKinds
-from k8slab.domain.columns import NEVER, Ints, with_room
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
@@ -41,7 +42,6 @@ from k8slab.policies.trial_placement import without_node
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.scale_down import Eligibility
 
-Mask = npt.NDArray[np.bool_]
 _IS_READY: Final = np.array([state not in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
 
 

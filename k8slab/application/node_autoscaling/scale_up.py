@@ -14,7 +14,8 @@ from k8slab.application.node_autoscaling.cluster_snapshot import NOTHING_KEPT, C
 from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.new_pod_delay import YoungPods
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.domain.columns import Codes32, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes32
 from k8slab.domain.devices import counts_devices
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order

@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.recommendations import Recommendation
@@ -51,7 +52,6 @@ from k8slab.kernels.pod_autoscaling.horizontal_columns import (
     UTILIZATION,
     VALUE,
     Counts,
-    Ints,
     Memory,
     Metrics,
     Pods,

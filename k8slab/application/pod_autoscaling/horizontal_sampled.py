@@ -8,10 +8,11 @@ from typing import Final, Protocol, runtime_checkable
 import numpy as np
 
 from k8slab.application.pod_autoscaling.horizontal_rules import ArrayRules
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, MetricsPort, ScalePort
-from k8slab.kernels.pod_autoscaling.horizontal_columns import Ints, Metrics, Pods, Rules, Sources
+from k8slab.kernels.pod_autoscaling.horizontal_columns import Metrics, Pods, Rules, Sources
 
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)

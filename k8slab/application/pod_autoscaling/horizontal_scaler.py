@@ -20,13 +20,14 @@ from k8slab.application.pod_autoscaling.horizontal_rules import (
 )
 from k8slab.application.pod_autoscaling.horizontal_sampled import SampledMetrics, SampledSyncs, pods_of
 from k8slab.application.runtime.calendar import Rank, Ticks
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, HpaConfig
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
 from k8slab.errors import InputError, K8slabError
-from k8slab.kernels.pod_autoscaling.horizontal_columns import ABLE, ACTIVE, LIMITED, Ints, Pods, Verdict
+from k8slab.kernels.pod_autoscaling.horizontal_columns import ABLE, ACTIVE, LIMITED, Pods, Verdict
 
 SYNC_PERIOD_NS: Final = 15 * SECOND_NS
 # What was remembered before each is kept, to go back to.

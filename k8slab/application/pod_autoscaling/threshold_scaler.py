@@ -10,7 +10,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.runtime.calendar import Rank, Ticks
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, AutoScalingConfig, PodPhase, ScalingDirection
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable

@@ -11,10 +11,11 @@ import numpy.typing as npt
 
 from k8slab.application.admission.controller import Admission
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.pod_autoscaling.vertical_recommender import Mask, Recommendations, VerticalRecommender
+from k8slab.application.pod_autoscaling.vertical_recommender import Recommendations, VerticalRecommender
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.application.workloads.controller import WorkloadSpec
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, UsagePort
 from k8slab.domain.resources import CPU, MEMORY

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER
 from k8slab.domain.pod_autoscaling.vertical.estimates import (
     CONFIDENCE_INTERVAL_NS,
     LOWER,
@@ -27,8 +28,6 @@ from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, HALF_LIF
 if TYPE_CHECKING:
     import pandas as pd
 
-Floats = npt.NDArray[np.float64]
-Mask = npt.NDArray[np.bool_]
 CPU_WEIGHT: Final = 0.1
 MEMORY_INTERVAL_NS: Final = 24 * 3600 * 10**9
 _SHARES: Final = np.array([TARGET, LOWER, UPPER])

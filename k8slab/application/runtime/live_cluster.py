@@ -17,7 +17,7 @@ from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.scheduling.live_preemption import LivePreemption
 from k8slab.application.scheduling.preemptor import WORKLOAD, Preemptor
 from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import request_of, spec_of, tolerations_of
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import Pod

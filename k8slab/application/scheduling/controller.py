@@ -6,10 +6,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
@@ -18,7 +17,6 @@ from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS
 from k8slab.domain.scheduling.queueing.queue import LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS
 from k8slab.kernels.runtime.fast_forward_columns import Rules
 
-Mask = npt.NDArray[np.bool_]
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _FREES: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
 _NODES: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")

@@ -8,7 +8,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort, SchedulingQueuePort
 from k8slab.domain.scheduling.queueing import (

@@ -9,18 +9,13 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.application.runtime.ledger import Ledger, state_of
+from k8slab.domain.arrays import Floats
 from k8slab.domain.entity_columns import node_columns_of, pod_columns_of, request_of
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, as_policy
-from k8slab.policies.plugins import (
-    Decision,
-    Floats,
-    NodeResourcesFit,
-    NodeUnschedulable,
-    TaintToleration,
-)
+from k8slab.policies.plugins import Decision, NodeResourcesFit, NodeUnschedulable, TaintToleration
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
 

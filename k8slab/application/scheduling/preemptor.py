@@ -11,7 +11,8 @@ import numpy as np
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.columns import Codes, Codes32, Ints, PodColumns, Taints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, Codes32, PodColumns, Taints
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
@@ -20,7 +21,7 @@ from k8slab.policies.engine.compiled import allowed_nodes
 from k8slab.policies.engine.preemption import knows_rules
 from k8slab.policies.incremental.victims import Found, Victims, without_pods
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.snapshot import Mask, Snapshot, alike, numbered
+from k8slab.policies.snapshot import Snapshot, alike, numbered
 
 # The label by which budgets of a workload know its pods here.
 WORKLOAD: Final = "k8slab.io/workload"

@@ -12,7 +12,8 @@ import numpy as np
 
 from k8slab.application.scheduling.informer import Informer
 from k8slab.application.scheduling.preemptor import less_important
-from k8slab.domain.columns import LEAVING, Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import LEAVING, Codes
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClockPort, ClusterStatePort, SchedulingQueuePort
 from k8slab.domain.scheduling.queueing import PodInfo

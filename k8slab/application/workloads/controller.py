@@ -14,7 +14,8 @@ import numpy.typing as npt
 from k8slab.application.admission.controller import Admission, Verdict
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.stateful_sets import Member, next_step
-from k8slab.domain.columns import NEVER, Codes, Codes32, Ints, Names, Taints, Toleration, Tolerations
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints, Toleration, Tolerations
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN, PodSpec

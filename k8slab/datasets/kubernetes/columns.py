@@ -13,7 +13,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.moving import moving_labels
 from k8slab.datasets.kubernetes.pods import PodReader, Said, leaving, node_of, nominated_node, priority, started_ns
 from k8slab.datasets.kubernetes.requests import Amounts, counts, whole_amount
-from k8slab.domain.columns import Codes, Ints, Names, Taint, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names, Taint, Taints
 from k8slab.domain.devices import device_capacity
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import HOSTNAME, PLAIN, Image, Images

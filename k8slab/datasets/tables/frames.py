@@ -22,7 +22,8 @@ from k8slab.datasets.taints import (
     taints_text,
     tolerations_text,
 )
-from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
 from k8slab.domain.resources import GPU, PODS, ResourceSchema

@@ -17,7 +17,8 @@ from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat, cell_text
 from k8slab.datasets.tables.headings import COUNT, LABEL, quantity_resource, resource_named_by
 from k8slab.datasets.tables.names import number_names, qualify_names
 from k8slab.datasets.tables.table import Table
-from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Names
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, column_of, unit_of

@@ -18,7 +18,7 @@ from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.api_objects import NOTHING, ApiObjects
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_json

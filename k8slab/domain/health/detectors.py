@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.health.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, PluginError

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints, Names, NodeColumns, PlacedPods, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, Taints
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import ResourceSchema
 

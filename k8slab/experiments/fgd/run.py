@@ -8,11 +8,9 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.fgd.trace import Arrivals, Trace
 from k8slab.kernels.scheduling import gpu as kernels
-
-Floats = npt.NDArray[np.float64]
 
 # As the published tables call them -> as k8slab does.
 POLICIES: Final = {

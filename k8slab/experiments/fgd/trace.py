@@ -12,7 +12,8 @@ import numpy.typing as npt
 
 from k8slab.datasets import Cluster, Workload, openb
 from k8slab.datasets.openb import GPU_MODEL, GPU_SPEC
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.devices import MOST_DEVICES
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError

@@ -8,7 +8,8 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.datasets import Cluster, Workload
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import Owner
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text

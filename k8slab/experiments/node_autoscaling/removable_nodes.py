@@ -15,7 +15,7 @@ import pandas as pd
 from k8slab.analysis.frames import percent_column, texts
 from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.running_pods import BARE, BLOCKERS, LOCAL, MOVES, STAYS, RunningPods
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selector_mask
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.domain.ports import ClusterStatePort
 
-Mask = npt.NDArray[np.bool_]
 # What holds a node, in the words of the frame.
 NODE, POD, BUDGET, AFFINITY, STORAGE, ROOM = "node", "pod", "budget", "affinity", "local storage", "room"
 EMPTY = ""

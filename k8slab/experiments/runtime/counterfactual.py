@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.parallel import side_by_side
 from k8slab.experiments.progress import progress_bar
-from k8slab.experiments.statistics import Floats, identical_runs, paired_differences
+from k8slab.experiments.statistics import identical_runs, paired_differences
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import write_text
 from k8slab.limits import SEEDS

@@ -15,7 +15,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
 from k8slab.experiments import manifest as manifests

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import columns, place_columns

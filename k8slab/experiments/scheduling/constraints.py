@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PlacedPods, PodColumns, Taint
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taint
 from k8slab.domain.devices import SPEC_LABEL, milli_units
 from k8slab.domain.pod_spec import HostPort, PodTerm, Requirement, Selector, SpreadConstraint
 from k8slab.domain.resources import PODS
@@ -35,7 +35,6 @@ from k8slab.units import counted, joined
 if TYPE_CHECKING:
     from k8slab.policies import Policy
 
-Mask = npt.NDArray[np.bool_]
 P = TypeVar("P")
 
 SHIPPED: Final = (

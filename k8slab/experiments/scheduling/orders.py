@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.resources import PODS
 from k8slab.errors import UnknownName
 

@@ -13,7 +13,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName

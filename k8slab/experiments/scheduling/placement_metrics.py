@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
-import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.utilization import stranded_amounts
-from k8slab.domain.columns import Ints, to_read
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import to_read
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, K8slabError, PluginError
 from k8slab.experiments.scheduling.orders import is_per_node
@@ -22,7 +22,6 @@ from k8slab.kernels import utilization as kernels
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
 
-Floats = npt.NDArray[np.float64]
 Metrics = Mapping[str, Callable[[Placement], float]]
 
 CURVE_POINTS: Final = 101

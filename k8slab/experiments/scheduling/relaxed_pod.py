@@ -8,9 +8,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, Names, NodeColumns, PlacedPods, PodColumns, Toleration
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, PodColumns, Toleration
 from k8slab.domain.devices import GPU_MEMORY, SPEC_LABEL, WHOLE, Held, milli_units
 from k8slab.domain.pod_spec import PodSpec, PodTerm, SpreadConstraint
 from k8slab.domain.resources import PODS
@@ -24,7 +24,6 @@ from k8slab.policies.snapshot import Snapshot
 if TYPE_CHECKING:
     from k8slab.policies import Policy
 
-Mask = npt.NDArray[np.bool_]
 V = TypeVar("V")
 
 # Lifted not on the pod but in the cluster or in the policy.

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.experiments.scheduling.constraints import Constraint, Lifted
 from k8slab.experiments.scheduling.relaxed_pod import RelaxedPod, as_it_is

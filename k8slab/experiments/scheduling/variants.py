@@ -15,7 +15,8 @@ import numpy as np
 import numpy.typing as npt
 import pandas as pd
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName

@@ -9,12 +9,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.arrays import Ints, Mask
 
-Ints = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
 # A node's condition.
 ABSENT, OPEN, CORDONED, UNREADY = range(4)
 # What a pod is to a node that should go, as application.node_autoscaling.running_pods has it; other kinds hold it.

@@ -7,8 +7,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-Ints = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
+from k8slab.kernels.arrays import Ints, Mask
 
 
 class Pods(NamedTuple):

@@ -12,11 +12,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.node_autoscaling.node_claims import MANY, MOVING, PENDING, STUCK, UPCOMING, charge, has_room
 from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, GAINS, HARD, TAKEN, WANTED
-
-Ints = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
 
 
 class Wishes(NamedTuple):

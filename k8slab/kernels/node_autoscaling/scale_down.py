@@ -11,9 +11,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.arrays import Ints
 from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, UNREADY, charge
-
-Ints = npt.NDArray[np.int64]
 
 
 class Eligibility(NamedTuple):

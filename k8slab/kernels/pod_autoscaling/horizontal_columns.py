@@ -7,9 +7,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float64]
-Mask = npt.NDArray[np.bool_]
+from k8slab.kernels.arrays import Floats, Ints, Mask
+
 Bytes = npt.NDArray[np.int8]
 
 # How a metric compares, of Metrics.kind.

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-Ints = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
+from k8slab.kernels.arrays import Ints, Mask
+
 # What is told, of Told.verb.
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 

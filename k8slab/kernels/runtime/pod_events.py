@@ -8,8 +8,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel
+from k8slab.kernels.arrays import Ints
 
-Ints = npt.NDArray[np.int64]
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 NEVER = 2**63 - 1
 

@@ -17,9 +17,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.scheduling.encoded_scores import are_whole, enter_whole, score_slots
 from k8slab.kernels.scheduling.lanes import LANES, count_equal
-from k8slab.kernels.scheduling.scores import Floats, Ints
 
 SIZE = 64
 # How finely use is told apart when nodes are ordered by it.

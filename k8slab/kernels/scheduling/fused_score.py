@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._numba.jit import borrowing_kernel
-from k8slab.kernels.scheduling.scores import Floats
+from k8slab.kernels.arrays import Floats
 
 
 class Pair(NamedTuple):

@@ -28,8 +28,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel as kernel
-
-Ints = npt.NDArray[np.int64]
+from k8slab.kernels.arrays import Ints
 
 WHOLE = 1000  # milli of a device
 NEAR = 1e-6  # the sums' rounding moves a score by less than 1e-10

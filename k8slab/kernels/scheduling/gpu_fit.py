@@ -13,12 +13,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel
-
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float64]
+from k8slab.kernels.arrays import Floats, Ints
 
 
 class Gpus(NamedTuple):

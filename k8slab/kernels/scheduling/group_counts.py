@@ -7,7 +7,8 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._numba.jit import borrowing_kernel
-from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints, Ints32, Scores, raise_class, raise_row
+from k8slab.kernels.arrays import Ints
+from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints32, Scores, raise_class, raise_row
 from k8slab.kernels.scheduling.inter_pod import AWAY, GAINS
 
 # Columns of Marks.kins, entries, cells, counters and classes.

@@ -23,6 +23,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
 from k8slab.kernels.scheduling.inter_pod import CONFLICTING
 from k8slab.kernels.scheduling.scan import ALLOWED_ROW, BONUS_ROW, HELD, PORTS_KEY, REQUEST, SCORED
@@ -38,9 +39,7 @@ VALUE, MOST = range(2)
 WHO, OF_GROUP, OF_CELL, COUNT, BASE, SLOT = range(6)
 RAW, SCORE = range(2)
 
-Ints = npt.NDArray[np.int64]
 Ints32 = npt.NDArray[np.int32]
-Floats = npt.NDArray[np.float64]
 Scores = npt.NDArray[Any]  # int16, or int32 where the scores are large
 
 

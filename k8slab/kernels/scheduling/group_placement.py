@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels.arrays import Ints
 from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.group_counts import (
     ALIKE,
@@ -44,7 +45,6 @@ from k8slab.kernels.scheduling.group_forest import (
     SLOT,
     VALUE,
     WHO,
-    Ints,
     descend,
     fill_above,
     root_of,

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import kernel
-from k8slab.kernels.scheduling.scores import Floats, Ints, Mask
+from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Rows of Relations.start.
 HARD, SOFT, AWAY, WANTED, LIKED, GAINS, CONFLICTING, TAKEN = 0, 1, 2, 3, 4, 5, 6, 7

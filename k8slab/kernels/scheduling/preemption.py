@@ -20,11 +20,10 @@ import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel as kernel
 from k8slab.kernels._numba.jit import inlined_kernel
+from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
 
-Ints = npt.NDArray[np.int64]
 Codes = npt.NDArray[np.int32]
-Mask = npt.NDArray[np.bool_]
 
 # Columns of Guests.rows; the amounts held follow.
 NEXT, PRIORITY, STARTED, HELD = 0, 1, 2, 3

@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus, gpus_fit
 from k8slab.kernels.scheduling.inter_pod import (
@@ -42,7 +43,7 @@ from k8slab.kernels.scheduling.scan import (
     score_share,
     see_off,
 )
-from k8slab.kernels.scheduling.scores import Asked, Floats, Ints, Mask, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, score_pairs
 
 _FEWEST, _MOST = -(2**62), 2**62
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._numba.jit import kernel
+from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import select_lowest, select_random
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, gpus_fit
 from k8slab.kernels.scheduling.inter_pod import (
@@ -21,7 +22,7 @@ from k8slab.kernels.scheduling.inter_pod import (
     score_company,
     score_spread,
 )
-from k8slab.kernels.scheduling.scores import Asked, Floats, Ints, Mask, resource_fit, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, resource_fit, score_pairs
 
 # Positions in Scoring.normalized.
 TAINTS, PREFERENCES, SPREAD, NEIGHBOURS = 0, 1, 2, 3

@@ -11,12 +11,13 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels.arrays import Floats
 from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
 from k8slab.kernels.scheduling.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
 from k8slab.kernels.scheduling.lanes import FANOUT, LANES, raise_lanes
 from k8slab.kernels.scheduling.scan import HELD, NONZERO, REQUEST, SCORED
-from k8slab.kernels.scheduling.scores import Asked, Floats, Scoring, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, Scoring, score_pairs
 
 
 class Board(NamedTuple):

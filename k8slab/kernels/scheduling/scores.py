@@ -22,13 +22,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import kernel
-
-Floats = npt.NDArray[np.float64]
-Ints = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
+from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Positions in Scoring.plugin_weight: the order of the branches in `score_pairs`.
 LEAST_ALLOCATED, MOST_ALLOCATED, REQUESTED_TO_CAPACITY, BALANCED_ALLOCATION = 0, 1, 2, 3

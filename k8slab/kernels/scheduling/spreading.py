@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
 from k8slab.kernels.scheduling.score_index import (
     best_node,
@@ -23,7 +24,6 @@ from k8slab.kernels.scheduling.score_index import (
     scratch_for,
     shut_promised,
 )
-from k8slab.kernels.scheduling.scores import Floats, Ints
 
 
 class Spreads(NamedTuple):

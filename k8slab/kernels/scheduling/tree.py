@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.blocks import best_in_blocks, fill_blocks, move_node
 from k8slab.kernels.scheduling.encoded_scores import Points, are_whole, score_whole
@@ -29,7 +30,7 @@ from k8slab.kernels.scheduling.lanes import (
     pick_tied,
     raise_lanes,
 )
-from k8slab.kernels.scheduling.scores import Asked, Floats, Ints, score_pairs
+from k8slab.kernels.scheduling.scores import Asked, score_pairs
 
 
 class Tree(NamedTuple):

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns, to_read
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns, to_read
 from k8slab.domain.devices import SLICING_LABEL, SPEC_LABEL
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema, is_scalar
 from k8slab.policies import plugins
 from k8slab.policies.filtering import Filtering
-from k8slab.policies.plugins import Decision, Floats, Mask, Score
+from k8slab.policies.plugins import Decision, Score
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.ties import Ties

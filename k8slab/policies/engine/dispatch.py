@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, get_args
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import (

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.policies.engine.compiled import grouped
-from k8slab.policies.plugins import Mask
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.inter_pod import Relations

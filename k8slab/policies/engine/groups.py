@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.policies.engine import tree
 from k8slab.policies.engine.compiled import Problem, grouped, in_batches, pair_of
 from k8slab.policies.engine.grouping import Grouping, rows_of

@@ -15,7 +15,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.columns import Ints, PlacedPods, PodColumns, to_read
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import PlacedPods, PodColumns, to_read
 from k8slab.domain.devices import default_allocation, request_limits
 from k8slab.domain.node_autoscaling.disruption_labels import TOLD_OF_PODS
 from k8slab.domain.pod_spec import PLAIN
@@ -24,7 +25,6 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS, Problem, allowed_nodes
 from k8slab.policies.engine.stepwise import Run
-from k8slab.policies.plugins import Mask
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Eviction
 from k8slab.policies.snapshot import Snapshot

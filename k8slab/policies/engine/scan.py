@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import (

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS
 from k8slab.policies.preemption import use_budgets

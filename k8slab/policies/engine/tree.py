@@ -13,11 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.policies.engine.compiled import Problem, allowed_nodes, draws, grouped, in_batches, pair_of, sites
 from k8slab.policies.engine.preemption import Preemptions, may_preempt
 from k8slab.policies.engine.stepwise import Run
-from k8slab.policies.plugins import Floats
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.ties import Ties

@@ -11,7 +11,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import asked_units, request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
@@ -23,16 +24,15 @@ from k8slab.policies.incremental.match_counts import Crowding
 from k8slab.policies.incremental.node_classes import description, heeds_others, is_blind, labels_asked, verdicts
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.incremental.spreading import SoftSpread, soft_spread
-from k8slab.policies.plugins import Mask
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Crowd, Snapshot
 from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
+    from k8slab.domain.arrays import Floats
     from k8slab.kernels.scheduling.gpu_fit import Gpus
     from k8slab.kernels.scheduling.score_index import Board, Promises
-    from k8slab.kernels.scheduling.scores import Floats
 
 _DESCRIBES: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
 # So many nodes may come, at least, before a table is made anew.

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import Problem, draws, in_units, pair_of, users_scores
 from k8slab.policies.engine.dispatch import tree_problem
@@ -25,7 +26,7 @@ from k8slab.policies.engine.tree import (
     leaves_of,
     verdicts_of,
 )
-from k8slab.policies.plugins import FINE, Floats
+from k8slab.policies.plugins import FINE
 from k8slab.policies.policy import Policy
 from k8slab.policies.ties import Ties
 

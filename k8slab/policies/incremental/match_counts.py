@@ -7,7 +7,8 @@ from collections.abc import Sequence
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selector_mask

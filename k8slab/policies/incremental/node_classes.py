@@ -6,10 +6,11 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes, is_idle, is_static
-from k8slab.policies.plugins.base import Decision, Mask, asks
+from k8slab.policies.plugins.base import Decision, asks
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Snapshot
 

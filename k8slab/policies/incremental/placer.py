@@ -9,7 +9,8 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.errors import StateConflict
 from k8slab.policies.engine.dispatch import SMALL_PAIRS, SMALL_PODS, place

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.incremental.indexed_placer import Player
 from k8slab.policies.incremental.placer import Placer

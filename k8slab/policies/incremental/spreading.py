@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints, NodeColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.policies.incremental.match_counts import Crowding
 from k8slab.policies.plugins import PodTopologySpread

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.columns import LEAVING, Codes32, Ints, NodeColumns, PodColumns, to_read
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
 from k8slab.domain.devices import SLICING_LABEL, asked_units
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
@@ -27,7 +28,7 @@ from k8slab.policies.engine.preemption import (
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.filtering import refused, refused_one
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.plugins import Mask, PodTopologySpread
+from k8slab.policies.plugins import PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.errors import UnknownName
 from k8slab.policies.plugins.base import (
     STATUS,
@@ -13,8 +14,6 @@ from k8slab.policies.plugins.base import (
     UNSCHEDULABLE,
     Decision,
     Filter,
-    Floats,
-    Mask,
     Narrowing,
     Refusal,
     Score,

@@ -10,13 +10,12 @@ from typing import Any, Final, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns, Tolerations
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
 from k8slab.policies.snapshot import Snapshot
 
-Floats = npt.NDArray[np.float64]
-Mask = npt.NDArray[np.bool_]
 Rows = slice | Ints
 
 # Status codes of a node, as kube-scheduler names them: preemption might help, or can't.

@@ -12,10 +12,11 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import GPU_MEMORY, milli_units
 from k8slab.errors import InputError
-from k8slab.policies.plugins.base import Decision, Floats, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
 from k8slab.policies.snapshot import Snapshot
 

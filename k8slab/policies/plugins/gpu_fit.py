@@ -8,10 +8,11 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
 from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, asked_units, counts_devices
 from k8slab.policies.gpu_allocation import GpuAllocation
-from k8slab.policies.plugins.base import Decision, Mask, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.snapshot import Snapshot
 
 WRONG_MODEL: Final = "node(s) didn't have a GPU of a model that the pod accepts"

@@ -7,8 +7,9 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import NodeColumns
-from k8slab.policies.plugins.base import Decision, Floats
+from k8slab.policies.plugins.base import Decision
 from k8slab.policies.snapshot import Snapshot
 
 MIB: Final = 2**20

@@ -9,10 +9,10 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import PodSpec, PodTerm, Selector
 from k8slab.domain.selectors import selects
-from k8slab.policies.plugins.base import Decision, Floats, Mask, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.snapshot import Counter, Snapshot
 
 Weighted = tuple[int, PodTerm]

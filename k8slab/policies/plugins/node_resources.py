@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import (
     CPU,
     EPHEMERAL_STORAGE,
@@ -28,7 +28,7 @@ from k8slab.domain.resources import (
     is_scalar,
 )
 from k8slab.errors import InputError, UnknownName
-from k8slab.policies.plugins.base import Decision, Floats, Mask, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 
 # A score multiplies two weighted parts of 10,000; float64 holds their sums exactly up to here.
 MOST_WEIGHT: Final = 10_000

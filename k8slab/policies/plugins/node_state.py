@@ -8,10 +8,11 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Taint, Taints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import PodSpec
-from k8slab.policies.plugins.base import Decision, Mask, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 # kube-scheduler doesn't look at a node's health: the control plane taints what isn't healthy.

@@ -7,10 +7,10 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import LARGEST_EXACT_AMOUNT, PODS
 from k8slab.errors import InputError
-from k8slab.policies.plugins.base import Decision, Floats
+from k8slab.policies.plugins.base import Decision
 from k8slab.policies.plugins.node_resources import ResourceScore
 
 FINE: Final = 10_000

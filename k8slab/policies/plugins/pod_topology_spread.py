@@ -12,11 +12,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, Requirement, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.domain.selectors import selects
-from k8slab.policies.plugins.base import Decision, Floats, Mask, Refusal
+from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.plugins.node_affinity import wanted_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
 from k8slab.policies.snapshot import Counter, Snapshot

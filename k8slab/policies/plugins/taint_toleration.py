@@ -8,8 +8,9 @@ from typing import Any
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NodeColumns, Taint, Taints, Tolerations
-from k8slab.policies.plugins.base import Decision, Floats, Mask, Refusal, scaled_to_100
+from k8slab.policies.plugins.base import Decision, Refusal, scaled_to_100
 from k8slab.policies.snapshot import Snapshot
 
 

@@ -9,7 +9,7 @@ import numpy as np
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.running_pods import of_nodes
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.simulation.runtime.world import World
 
 

@@ -9,7 +9,8 @@ from typing import TypeAlias
 
 import numpy as np
 
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Names
 from k8slab.domain.streams import Streams
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import (

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.health.fault_times import DOWN, merged

@@ -13,11 +13,10 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, Names
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, Names
 from k8slab.errors import UnknownName
 from k8slab.limits import FAULTS
-
-Floats = npt.NDArray[np.float64]
 
 # What a fault does to a node while it lasts. A column `effect` holds the index.
 EFFECTS: Final = ("down", "silent", "late", "slow")

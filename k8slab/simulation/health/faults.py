@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.health.fault_base import Fault, chance_of, factor_of, probability_of

@@ -12,15 +12,12 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.health.detectors import FailureDetector, Suspicions, suspected
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, clustered, merged
-
-Mask = npt.NDArray[np.bool_]
 
 _PHASES: Final = 64
 # A node with more pieces to look at than this is looked at whole: a heartbeat costs less than a piece.

@@ -12,7 +12,7 @@ import numpy.typing as npt
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merged
 from k8slab.simulation.workloads.kubelets import Kubelets

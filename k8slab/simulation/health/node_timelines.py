@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.simulation.health.added_nodes import Beginning, Newcomer, drawing_for
 from k8slab.simulation.health.fault_base import Fault

@@ -14,7 +14,8 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import MEMORY
 from k8slab.simulation.workloads.kubelets import Starts, Strike

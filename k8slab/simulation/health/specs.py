@@ -16,7 +16,8 @@ from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.health.pod_prober import PodProber, ready_after
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.scheduling.preemptor import Preemptor
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.disruption.budgets import IntOrPercent, budget_said
 from k8slab.domain.health.detectors import FailureDetector, LeaseMonitor
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE

@@ -15,7 +15,8 @@ from k8slab.application.node_autoscaling.node_provider import ManagedGroup, Refu
 from k8slab.application.node_autoscaling.running_pods import of_nodes
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadSpec
-from k8slab.domain.columns import NEVER, Codes, Codes32, Ints, Names, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
 from k8slab.domain.devices import device_capacity
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME

@@ -11,7 +11,8 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.taints import TAINTS_WANTED, parse_taints
 from k8slab.domain.api_parsing import check_kinds, listed
-from k8slab.domain.columns import Codes, Ints, Taints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Taints
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, is_known
 from k8slab.errors import InputError

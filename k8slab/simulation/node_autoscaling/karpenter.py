@@ -21,7 +21,8 @@ from k8slab.application.node_autoscaling.karpenter.pools import (
     Pool,
 )
 from k8slab.domain.api_parsing import check_kinds, listed, whole_of
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.karpenter import budgets
 from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron

@@ -10,7 +10,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from k8slab.application.pod_autoscaling.horizontal_quantities import metric_label
 from k8slab.application.pod_autoscaling.horizontal_scaler import Sync
 from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdSync
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricSpec
 from k8slab.domain.resources import CPU, unit_of
 

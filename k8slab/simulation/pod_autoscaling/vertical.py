@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, SizedWorkload
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.domain.api_parsing import check_kinds
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
@@ -21,7 +22,6 @@ from k8slab.limits import TRIALS
 if TYPE_CHECKING:
     import pandas as pd
 
-Floats = npt.NDArray[np.float64]
 Integers = npt.NDArray[np.int64]
 _UNTIL: Final = {
     "elected": kernels.UNTIL_ELECTED,

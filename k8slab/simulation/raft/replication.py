@@ -10,15 +10,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import numpy as np
-import numpy.typing as npt
 
+from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
 
 if TYPE_CHECKING:
     import pandas as pd
 
-Floats = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,8 @@ from k8slab.application.workloads.controller import WorkloadController, Workload
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects, Service
-from k8slab.domain.columns import NEVER, Codes, Ints, Names
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.streams import Streams
@@ -28,7 +29,7 @@ from k8slab.policies import Policy
 from k8slab.policies.feasibility import gpu_feasible, gpu_filters
 from k8slab.policies.incremental.indexed_placer import Player
 from k8slab.policies.incremental.routed_placer import RoutedPlacer
-from k8slab.policies.plugins import Mask, PodTopologySpread
+from k8slab.policies.plugins import PodTopologySpread
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.runtime.fast_forward import PlayerPort, Stretch

@@ -11,7 +11,8 @@ import numpy.typing as npt
 from k8slab.application.runtime.calendar import FarSighted
 from k8slab.application.scheduling.controller import SchedulingController, Waiting
 from k8slab.application.workloads.controller import WorkloadController
-from k8slab.domain.columns import Ints, with_room
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import with_room
 from k8slab.domain.devices import asked_units, counts_devices
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort

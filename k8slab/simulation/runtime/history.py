@@ -11,7 +11,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.runtime.event_log import EventLog
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.state import VERBS, ClusterState

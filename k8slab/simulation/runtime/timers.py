@@ -7,7 +7,8 @@ from typing import Final
 import numpy as np
 
 from k8slab import kernels
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.state.tables import Column
 
 _LEAST: Final = 64

@@ -11,7 +11,7 @@ from k8slab.application.runtime.event_log import EventLog
 from k8slab.application.scheduling.controller import SchedulingController
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.cluster import Cluster
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.streams import Streams
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.simulation.workloads.kubelets import Kubelets

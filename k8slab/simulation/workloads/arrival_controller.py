@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab.application.admission.controller import Admission
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
 
 

@@ -10,7 +10,8 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.simulation.runtime.timers import Timers

@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError

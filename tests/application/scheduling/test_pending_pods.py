@@ -12,7 +12,8 @@ import k8slab
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.application.scheduling.controller import SchedulingController
 from k8slab.domain.api_objects import ApiObjects, Service
-from k8slab.domain.columns import Codes, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import Requirement, SpreadConstraint
 from k8slab.policies import Policy, policy

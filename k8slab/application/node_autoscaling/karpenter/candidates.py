@@ -8,21 +8,19 @@ from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.node_autoscaling.karpenter.pods import BLOCKED_BY, DisruptedPods
 from k8slab.application.node_autoscaling.karpenter.pools import WHEN_EMPTY, Offerings, Pool
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
-from k8slab.domain.columns import NEVER, Ints, with_room
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, NodeBudget, allowed_for
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
-Mask = npt.NDArray[np.bool_]
-Floats = npt.NDArray[np.float64]
 # A pod that came, was told to go, or went counts for consolidate_after.
 _POD_EVENTS = np.isin(VERBS, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
 _NODE_ADDED = VERBS.index("NODE_ADDED")

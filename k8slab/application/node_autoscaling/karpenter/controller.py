@@ -25,7 +25,8 @@ from k8slab.application.node_autoscaling.karpenter.simulation import TrialSchedu
 from k8slab.application.node_autoscaling.karpenter.termination import Termination
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.karpenter.batching import IDLE_NS, MOST_NS, BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing

@@ -10,10 +10,11 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.policies.filtering import Filtering
-from k8slab.policies.plugins import Decision, Filter, Mask
+from k8slab.policies.plugins import Decision, Filter
 from k8slab.policies.snapshot import Snapshot
 
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
@@ -27,7 +26,7 @@ from k8slab.application.node_autoscaling.karpenter.simulation import (
     TrialScheduler,
 )
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     MOST_NODES,
     candidate_order,
@@ -39,7 +38,6 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
 )
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import Move, approves, balanced_score
 
-Mask = npt.NDArray[np.bool_]
 EMPTINESS, MULTI, SINGLE = METHODS = ("emptiness", "multi-node consolidation", "single-node consolidation")
 REASON: Final = {EMPTINESS: "Empty", MULTI: "Underutilized", SINGLE: "Underutilized"}
 _WHY: Final = {

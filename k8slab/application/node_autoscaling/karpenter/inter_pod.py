@@ -9,7 +9,8 @@ import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import Description, Preferences, matching
-from k8slab.domain.columns import Codes, Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
 from k8slab.policies.engine.compiled import grouped
 from k8slab.policies.engine.scan import Related
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Counts, Hosts, Wishes
     from k8slab.kernels.scheduling.inter_pod import Relations
 
-Mask = npt.NDArray[np.bool_]
 
 
 class Company(NamedTuple):

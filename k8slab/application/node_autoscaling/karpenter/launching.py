@@ -5,15 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 
-Mask = npt.NDArray[np.bool_]
 # An option that was refused isn't asked for again for so long; a node that isn't there after so long is given up.
 UNAVAILABLE_NS: Final = 180 * SECOND_NS
 REGISTRATION_NS: Final = 900 * SECOND_NS

@@ -9,7 +9,7 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.node_autoscaling.feasibility import Fits
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
 
 

@@ -9,14 +9,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.devices import TrialDevices
 from k8slab.application.node_autoscaling.karpenter.inter_pod import Company, alike, company_of
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import Preferences, Step, matching
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Ints, NodeColumns, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import asked_units
 from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import Scene
     from k8slab.kernels.node_autoscaling.node_claims_columns import Pods
 
-Mask = npt.NDArray[np.bool_]
 # As kernels.node_autoscaling.node_claims has them.
 PENDING, LEAVING, MOVING = range(3)
 STUCK, MANY, UPCOMING = -1, -2, -3

@@ -20,7 +20,8 @@ from k8slab.application.node_autoscaling.running_pods import (
     _labelled,
     of_nodes,
 )
-from k8slab.domain.columns import Ints, PodColumns, with_room
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import PodColumns, with_room
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
 from k8slab.domain.ports import ClusterStatePort

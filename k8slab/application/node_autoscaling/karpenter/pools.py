@@ -10,7 +10,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.domain.columns import NEVER, Ints
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import SPOT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K

@@ -6,16 +6,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Codes, Ints, NodeColumns, Tolerations
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns, Tolerations
 from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
 from k8slab.domain.pod_spec import NodeTerm
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.selectors import node_term_mask
 from k8slab.domain.taints import avoided
-
-Mask = npt.NDArray[np.bool_]
 
 
 class Description(NamedTuple):

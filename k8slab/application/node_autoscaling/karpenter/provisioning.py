@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder
 from k8slab.application.node_autoscaling.karpenter.launching import Launcher
@@ -13,10 +12,9 @@ from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.reporting import Teller
 from k8slab.application.node_autoscaling.karpenter.simulation import LEAVING, NOWHERE, PENDING, TrialScheduler
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
 
-Mask = npt.NDArray[np.bool_]
 _DESCRIBED = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "can't be had now"
 _LIMITS = "would exceed the pool's limits"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 
 
 class Reasons:

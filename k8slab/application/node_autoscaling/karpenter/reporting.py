@@ -12,7 +12,7 @@ from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
 from k8slab.application.node_autoscaling.karpenter.simulation import Claim
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 
 

@@ -22,13 +22,13 @@ from k8slab.application.node_autoscaling.karpenter.plugin_simulation import (
 )
 from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, Pool
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.columns import Codes32, Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes32
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.kernels.node_autoscaling.node_claims_columns import Nodes, Options, Pods
 from k8slab.policies.policy import Policy
 
-Mask = npt.NDArray[np.bool_]
 Duty = npt.NDArray[np.int8]
 __all__ = ["LEAVING", "MOVING", "PENDING", "Claim", "Moves", "Scene", "Trial", "TrialScheduler"]
 # As kernels.node_autoscaling.node_claims has them, which isn't loaded before it is needed.

@@ -9,13 +9,10 @@ from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
 import numpy as np
-import numpy.typing as npt
 
-from k8slab.domain.columns import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.units import counted
 
-Floats = npt.NDArray[np.float64]
-Mask = npt.NDArray[np.bool_]
 T = TypeVar("T")
 # Nodes that one multi-node consolidation takes at the most.
 MOST_NODES: Final = 100
