@@ -124,14 +124,6 @@ def _cannot_see_off(run: Run) -> str:
     return ""
 
 
-def tree_problem(run: Run) -> Problem | None:
-    """The arrays to place a run's pods by the tree, None if it can't."""
-    if _cannot_scan(run.policy, run.snapshot):
-        return None
-    problem = Problem.of(run.policy, run.snapshot)
-    return None if problem is None or _cannot_use_tree(problem, run) else problem
-
-
 def _cannot_scan(policy: Policy, snapshot: Snapshot) -> str:
     """Why no compiled path can run a policy on these nodes and pods, "" if its plug-ins all can."""
     if not policy.checks_fit:

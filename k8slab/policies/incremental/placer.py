@@ -10,12 +10,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.errors import StateConflict
-from k8slab.policies.engine.dispatch import SMALL_PAIRS, SMALL_PODS, place
+from k8slab.policies.engine.dispatch import place
 from k8slab.policies.engine.stepwise import Run, place_stepwise
-from k8slab.policies.incremental.kept import Kept
 from k8slab.policies.policy import Policy, check_seed
 from k8slab.policies.results import Decisions, Path
 from k8slab.policies.ties import Ties, check_ties
@@ -65,14 +64,8 @@ class Placer:
         self._ties: Ties = policy.ties if ties is None else check_ties(ties)
         self._arrays = dict(arrays or {})
         self._assumed: dict[int, int] = {}
-        self._charged: list[Ints] = []
-        self._described: list[Ints] = []
-        self._kept: Kept | None = None
-        self._told: tuple[Any, ...] = ()
         self._devices: dict[int, Ints] = {}
-        self._hopeless = False
         self._path: Path = "stepwise"
-        self._pods = self._pairs = 0
         self._search_start = 0
         # The pods that were decided on last by a policy that samples nodes, and where the search for each began.
         self._searches: tuple[Ints, Ints] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
@@ -81,7 +74,7 @@ class Placer:
 
     @property
     def path(self) -> Path:
-        """How it decided last: "tree" for structures that are kept, else as `Policy.place`; all decide alike."""
+        """The execution path of the last decision; see `Policy.place`."""
         return self._path
 
     def sync(self) -> None:
@@ -91,7 +84,6 @@ class Placer:
             self._read += len(changes)
             for change in changes:
                 self._note(change)
-            self._bring_up_to_date()
 
     def place(self, pod_rows: npt.ArrayLike) -> Ints:
         """Decide on these pods one after another; gives int64[.] node rows, -1 where none fits.
@@ -117,7 +109,8 @@ class Placer:
         A policy that samples nodes goes on where it began to search for the first of them.
         """
         gone = [pod for pod in np.array(pod_rows, dtype=np.int64, ndmin=1).tolist() if pod in self._assumed]
-        self._charged += [np.array([self._assumed.pop(pod)]) for pod in gone]
+        for pod in gone:
+            self._assumed.pop(pod, None)
         rows, starts = self._searches
         if np.isin(gone, rows).any():
             self._search_start = int(starts[np.isin(rows, gone)][0])
@@ -125,40 +118,10 @@ class Placer:
     # -- what happened ---------------------------------------------------------------
 
     def _note(self, change: Change) -> None:
-        """The state knows more now of these pods and nodes."""
-        if change.verb in _MOVES:
-            for pod in change.pod_rows.tolist() if self._assumed else ():
-                if pod in self._assumed:
-                    self._charged.append(np.array([self._assumed.pop(pod)]))
-            self._charged.append(change.node_rows)
-        elif change.verb == "POD_UPDATED":
-            self._charged.append(self._state.pod_node[change.pod_rows].astype(np.int64))
-        elif change.verb == "NODE_ADDED":
-            self._kept = None
-        elif change.verb.startswith("NODE_"):
-            self._charged.append(change.node_rows)
-            self._described.append(change.node_rows)
-
-    def _bring_up_to_date(self) -> None:
-        """Tell what is kept of the nodes that changed; give it up if they are unlike all that it knows."""
-        charged, described = _distinct(self._charged), _distinct(self._described)
-        self._charged.clear()
-        self._described.clear()
-        if self._kept is None or not (len(charged) or len(described)):
-            return
-        nodes = self._nodes()
-        known = not len(described) or self._kept.describe(described, nodes)
-        if not (known and self._kept.charge(charged, self._requested(nodes, charged))):
-            self._kept = None
-
-    def _requested(self, nodes: NodeColumns, node_rows: Ints) -> Ints:
-        """int64[R, .]: what these nodes hold, with the pods that aren't bound yet."""
-        requested = nodes.requested[:, node_rows]
-        place = {node: column for column, node in enumerate(node_rows.tolist())}
-        for pod, node in self._assumed.items():
-            if node in place:
-                requested[:, place[node]] += self._state.pod_columns(np.array([pod])).requests[0]
-        return requested
+        """Stop assuming the pods that the state has bound or removed."""
+        if change.verb in _MOVES and self._assumed:
+            for pod in change.pod_rows.tolist():
+                self._assumed.pop(pod, None)
 
     def _refuse(self, rows: Ints) -> None:
         state, twice = self._state, np.unique(rows)
@@ -175,45 +138,13 @@ class Placer:
     # -- deciding --------------------------------------------------------------------
 
     def _decide(self, rows: Ints) -> Ints:
-        nodes, pods = self._nodes(), self._state.pod_columns(rows)
-        self._pairs += len(rows) * len(nodes)
-        self._pods += len(rows)
-        whole = self._policy.for_nodes(nodes)
-        many = whole.sampling is None and (self._pods > SMALL_PODS or self._pairs > SMALL_PAIRS)
-        chosen = self._by_kept(whole, nodes, pods) if many and len(whole.profiles) == 1 else None
-        if chosen is not None:
-            self._path = "tree"
-            return chosen
-        # What is kept doesn't hear of what is decided without it.
-        self._kept = None
-        decisions = self._afresh(nodes, rows)
+        decisions = self._afresh(self._nodes(), rows)
         self._path, self._search_start = decisions.path, decisions.next_start
         if (devices := decisions.devices) is not None:
             self._devices = dict(zip(rows.tolist(), devices[len(devices) - len(rows) :], strict=True))
         if decisions.starts is not None:
             self._searches = rows, decisions.starts[len(decisions.starts) - len(rows) :]
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)
-
-    def _by_kept(self, policy: Policy, nodes: NodeColumns, pods: PodColumns) -> Ints | None:
-        """Decide by what is kept, made anew if it has to be; None where nothing can be kept."""
-        # Whether other pods matter to these hangs on what any pod, service or taint says; all of these only grow.
-        told = (nodes.bound_specs, nodes.taints.values, nodes.images.values, id(nodes.objects), nodes.nominated is None)
-        if told != self._told:
-            self._told, self._kept, self._hopeless = told, None, False
-        if self._hopeless or not len(pods):
-            return None
-        if self._kept is not None:
-            chosen = self._kept.place(pods)
-            if chosen is not None:
-                return chosen
-        self._kept = Kept.of(policy, nodes, pods, self._seed, self._ties)
-        self._hopeless = self._kept is None
-        if self._kept is None:
-            return None
-        waiting = np.unique(np.array(list(self._assumed.values()), dtype=np.int64))
-        if len(waiting) and not self._kept.charge(waiting, self._requested(nodes, waiting)):
-            return None
-        return self._kept.place(pods)
 
     def _afresh(self, nodes: NodeColumns, rows: Ints) -> Decisions:
         """Decide as a policy does that meets the state for the first time."""
@@ -231,9 +162,3 @@ class Placer:
 
     def __repr__(self) -> str:
         return f"<Placer {self._policy.name}: by {self.path}, ties {self._ties}>"
-
-
-def _distinct(parts: list[Ints]) -> Ints:
-    """The node rows among these."""
-    rows = np.unique(np.concatenate([np.zeros(0, dtype=np.int64), *parts]))
-    return rows[rows >= 0]

@@ -16,7 +16,7 @@ from k8slab.domain.pod_spec import HOSTNAME, PodSpec, PodTerm, Requirement
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import StateConflict
 from k8slab.policies import Policy, policy
-from k8slab.policies.incremental import placer
+from k8slab.policies.engine import dispatch
 from k8slab.policies.incremental.placer import Placer
 from k8slab.state import ClusterState
 from tests.support.strategies import examples
@@ -101,9 +101,9 @@ NAMES = ["kube-default", "most-allocated", "best-fit", "first-fit"]
 
 @pytest.fixture(params=[False, True], ids=["small", "large"])
 def large(request, monkeypatch) -> bool:
-    """Whether what is small is decided as what is large: by structures that are kept."""
+    """Whether small inputs take the compiled paths, as large ones do."""
     if request.param:
-        monkeypatch.setattr(placer, "SMALL_PODS", -1)
+        monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     return request.param
 
 
@@ -175,7 +175,7 @@ def test_a_sampling_policy_searches_on_where_it_ended(large, data, percentage, a
         history.state.bind(waiting[placed], found[placed])
 
 
-def test_each_pod_begins_where_the_search_for_the_last_one_ended(large) -> None:
+def test_each_pod_begins_where_the_search_for_the_last_one_ended() -> None:
     """Two nodes that will do are enough, of four that are alike: first two, then the other two."""
     state = a_state()
     state.add_nodes([f"n{i}" for i in range(4)], [[9000] * 4, [9000] * 4, [9] * 4])
@@ -187,29 +187,6 @@ def test_each_pod_begins_where_the_search_for_the_last_one_ended(large) -> None:
     # The third isn't bound yet when the fourth comes.
     assert rows == [0, 2, 0]
     assert decider.path == "stepwise"
-
-
-def test_what_is_kept_serves_again_and_new_requests_join(monkeypatch) -> None:
-    monkeypatch.setattr(placer, "SMALL_PODS", -1)
-    made = []
-    monkeypatch.setattr(placer.Kept, "of", lambda *given, of=placer.Kept.of: made.append(1) or of(*given))
-    state, rng = a_state(), np.random.default_rng(0)
-    state.add_nodes([f"n{i}" for i in range(200)], rng.integers(8, 10, size=(3, 200)) * [[900], [1000], [9]])
-    policy = policies.policy("kube-default")
-    decider = Placer(policy, state)
-    for step in range(40):
-        asks = np.column_stack([rng.integers(0, 900, size=(20, 2)), np.ones(20, dtype=np.int64)])
-        pods = state.add_pods([f"p{step}-{i}" for i in range(20)], asks)
-        wanted = expected(policy, state, pods, 0, policy.ties)
-        rows = decider.place(pods)
-        assert rows.tolist() == wanted
-        assert decider.path == "tree"
-        state.bind(pods, rows)
-        state.finish(rng.choice(np.flatnonzero(state.pod_node >= 0), 10, replace=False))
-        failing = int(rng.integers(200))
-        state.set_node_state(failing, 1 - int(state.node_state[failing]))
-    # The first time, and for requests larger than those before, and for a node that is the first to fail.
-    assert len(made) <= 8
 
 
 def two_nodes() -> tuple[ClusterState, Placer]:
