@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Any, ClassVar, Final, TypeAlias
 
 import numpy as np
@@ -391,29 +391,6 @@ KINDS: Final[dict[str, type[Fault]]] = {
         SlowNodes, LostHeartbeats, LateHeartbeats, PodCrashes, PodHangs, OomKills,
     )
 }  # fmt: skip
-
-
-def fault_of(table: Mapping[str, Any], where: str = "faults") -> Fault:
-    """The fault that a scenario's table describes; UnknownName for its kind or a key, InputError for a value.
-
-    >>> fault_of({"kind": "node", "mtbf": "30d"})
-    NodeFailures(name='node', enabled=True, mtbf='30d', repair='10m', shape=1.0, repair_shape=1.0, nodes=())
-    """
-    kind = table.get("kind")
-    if kind not in KINDS:
-        raise UnknownName("kind of fault", kind, KINDS, f"In {where}.")
-    fault = KINDS[kind]
-    keys = {each.name: each for each in fields(fault)}
-    for key in table:
-        if key != "kind" and key not in keys:
-            raise UnknownName(f"key of fault {kind!r}", key, ["kind", *keys], f"In {where}.")
-    try:
-        return fault(**{key: value for key, value in table.items() if key != "kind"})
-    except TypeError:
-        missing = next(key for key in ("mtbf", "label", "probability", "events") if key in keys and key not in table)
-        raise InputError(f"{where}: fault {kind!r} has no {missing!r}") from None
-    except InputError as error:
-        raise InputError(f"{where}: {error}") from None
 
 
 def _of_groups(groups: Sequence[Ints], which: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:

@@ -16,7 +16,6 @@ from k8slab.domain.node_autoscaling.karpenter.disruption_cost import (
     approves,
     balanced_score,
     eviction_cost,
-    node_cost,
 )
 from k8slab.errors import InputError
 
@@ -112,7 +111,6 @@ def test_costs():
     assert eviction_cost() == 1.0
     assert eviction_cost(priority=10**9) == 10.0
     assert eviction_cost(deletion_cost=-(2**31) + 1) == pytest.approx(-10.0, abs=5)
-    assert node_cost([1.0, 2.0, -3.0]) == 4.0
 
 
 @pytest.mark.parametrize(

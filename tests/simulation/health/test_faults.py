@@ -29,6 +29,7 @@ from k8slab.simulation.health.fault_times import (
     together,
 )
 from k8slab.simulation.health.faults import (
+    KINDS,
     CorrelatedFailures,
     FlappingHeartbeats,
     LateHeartbeats,
@@ -38,7 +39,6 @@ from k8slab.simulation.health.faults import (
     RackFailures,
     SlowNodes,
     ZoneFailures,
-    fault_of,
 )
 from k8slab.simulation.health.heartbeats import Heartbeats
 
@@ -325,11 +325,7 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
 @pytest.mark.parametrize(
     ("table", "message"),
     [
-        ({"kind": "nod", "mtbf": "1d"}, r"unknown kind of fault 'nod'; did you mean 'node'\?.*In scenario.toml"),
-        ({"mtbf": "1d"}, "unknown kind of fault 'None'"),
-        ({"kind": "node", "mtfb": "1d"}, r"unknown key of fault 'node' 'mtfb'; did you mean 'mtbf'\?"),
-        ({"kind": "node"}, "scenario.toml: fault 'node' has no 'mtbf'"),
-        ({"kind": "node", "mtbf": "-3d"}, "scenario.toml: fault 'node', mtbf: '-3d' is negative; wanted"),
+        ({"kind": "node", "mtbf": "-3d"}, "fault 'node', mtbf: '-3d' is negative; wanted"),
         ({"kind": "node", "mtbf": 0}, "fault 'node', mtbf: 0 is too short; wanted"),
         ({"kind": "node", "mtbf": "soon"}, "mtbf: 'soon' is no time span; wanted"),
         ({"kind": "node", "mtbf": "1d", "repair": "-5m"}, "fault 'node', repair: '-5m' is negative; wanted"),
@@ -357,7 +353,7 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
 )
 def test_a_table_that_cant_be_used_names_key_and_value(table, message):
     with pytest.raises(InputError, match=message):
-        fault_of(table, "scenario.toml")
+        KINDS[table["kind"]](**{key: value for key, value in table.items() if key != "kind"})
 
 
 @pytest.mark.parametrize(

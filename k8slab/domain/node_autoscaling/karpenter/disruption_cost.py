@@ -6,7 +6,6 @@ After Karpenter's disruption package: eviction cost, and the Balanced policy's s
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,11 +23,6 @@ def eviction_cost(deletion_cost: int = 0, priority: int = 0) -> float:
     """
     cost = 1.0 + deletion_cost / 2.0**27 + priority / 2.0**25
     return min(max(cost, -MOST_EVICTION_COST), MOST_EVICTION_COST)
-
-
-def node_cost(eviction_costs: Iterable[float]) -> float:
-    """A node's: 1 and the positive costs of its pods."""
-    return 1.0 + sum(cost for cost in eviction_costs if cost > 0)
 
 
 @dataclass(frozen=True)
