@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import threading
-from collections.abc import Iterable, Iterator
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from collections.abc import Iterable
 from contextlib import nullcontext
 from operator import length_hint
 from pathlib import Path
@@ -19,7 +17,7 @@ from k8slab.experiments.fgd.reproduction import CURVES, Reproduction
 from k8slab.experiments.fgd.run import POLICIES, curves, run_fgd, summary
 from k8slab.experiments.fgd.trace import TRACES, Trace, read_trace
 from k8slab.experiments.progress import ProgressBar, progress_bar
-from k8slab.experiments.scheduling.comparison_runs import THREADS
+from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT
@@ -75,51 +73,40 @@ def reproduce_fgd(
         missing = [key for key in keys if key not in journal.finished]
         bar.reach(len(keys) - len(missing))
         try:
-            for _ in _run_all(missing, read, journal, workers or os.cpu_count() or 1, bar):
-                pass
+            _run_all(missing, read, journal, workers, bar)
         except KeyboardInterrupt:
             done = sum(key in journal.finished for key in keys)
             raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; the same command goes on") from None
         return result.of([journal.finished[key] for key in keys])
 
 
-def _run_all(
-    keys: list[Key], read: dict[str, Trace], journal: Journal, workers: int, bar: ProgressBar
-) -> Iterator[Future[None]]:
-    """The groups of runs as they finish: those of a trace and a seed share its order of arrivals."""
+def _run_all(keys: list[Key], read: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar) -> None:
+    """Execute the runs in groups by trace and seed, because each group shares one arrival order."""
     groups: dict[tuple[str, int], list[Key]] = {}
     for key in keys:
         groups.setdefault((key.trace, key.seed), []).append(key)
-    at_first = before = len(journal.finished)
-    stop = threading.Event()
-    pool = ThreadPoolExecutor(workers, thread_name_prefix=THREADS)
-    try:
-        # Kernels release the GIL, so threads use every core and share the inputs.
-        waiting = {pool.submit(_run_group, read[trace], group, journal, stop) for (trace, _), group in groups.items()}
-        while waiting:
-            # A wait without end would keep Ctrl-C and the bar waiting too.
-            done, waiting = wait(waiting, timeout=0.2, return_when=FIRST_COMPLETED)
-            for future in done:
-                future.result()
-                yield future
-            bar.advance(len(journal.finished) - before)
-            before = len(journal.finished)
-        assert before - at_first == len(keys), f"{before - at_first} of {len(keys)} runs were made"
-    finally:
-        stop.set()
-        pool.shutdown(wait=True, cancel_futures=True)
+    shown = len(journal.finished)
 
+    def show_progress() -> None:
+        nonlocal shown
+        finished = len(journal.finished)
+        bar.advance(finished - shown)
+        shown = finished
 
-def _run_group(trace: Trace, group: list[Key], journal: Journal, stop: threading.Event) -> None:
-    arrivals = trace.arrivals(group[0].seed)
-    for key in group:
-        if not stop.is_set():
+    def run_group(group: list[Key], checkpoint: Checkpoint) -> None:
+        trace = read[group[0].trace]
+        arrivals = trace.arrivals(group[0].seed)
+        for key in group:
+            checkpoint()
             run = run_fgd(trace, key.policy, key.seed, arrivals)
             table = curves(run)
             finished: Finished = {"row": summary(run, table)}
             finished |= {name: getattr(table, name).tolist() for name in CURVES}
             finished["failed"] = [[*shape, count] for shape, count in run.failed_by_shape()]
             journal.append(key, finished)
+
+    # No thread may append to the journal after the output folder is unlocked.
+    list(run_in_threads(run_group, groups.values(), workers, show_progress, join=True))
 
 
 class Journal:

@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import os
-import threading
 from collections.abc import Iterable, Iterator
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
-from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab.domain.arrays import Ints
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import columns, place_columns
 from k8slab.experiments.scheduling.placement_metrics import Measurement, Metrics, measure
+from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import GpuModel
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
 
-THREADS: Final = "k8slab-compare"
 
 
 class Task(NamedTuple):
@@ -30,10 +26,6 @@ class Task(NamedTuple):
     policy: Policy
     seed: int
     node_order: str
-
-
-class _Cancelled(Exception):
-    """Ends a run whose result is no longer needed."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -55,39 +47,17 @@ class Runner:
     def execute(
         self, tasks: Iterable[Task], workers: int | None, bar: ProgressBar
     ) -> Iterator[tuple[Task, Measurement]]:
-        """Yield the runs as they finish. Kernels release the GIL, so threads use every core and share the inputs."""
-        workers = workers or os.cpu_count() or 1
-        stop = threading.Event()
-        pool = ThreadPoolExecutor(workers, thread_name_prefix=THREADS)
-        remaining = iter(tasks)
-        submitted: dict[Future[Measurement], Task] = {}
-        try:
-            while True:
-                # A short queue keeps memory and the cost of wait() independent of the number of seeds.
-                for task in islice(remaining, 4 * workers - len(submitted)):
-                    submitted[pool.submit(self._run, task, stop)] = task
-                if not submitted:
-                    return
-                # The timeout keeps Ctrl-C and the progress bar responsive.
-                wait(submitted, timeout=0.2, return_when=FIRST_COMPLETED)
-                for future in [future for future in submitted if future.done()]:
-                    bar.advance()
-                    yield submitted.pop(future), future.result()
-                bar.tick()
-        finally:
-            stop.set()
-            pool.shutdown(wait=False, cancel_futures=True)
+        """Yield the runs as they finish."""
+        for finished in run_in_threads(self._run, tasks, workers, bar.tick):
+            bar.advance()
+            yield finished
 
-    def _run(self, task: Task, stop: threading.Event) -> Measurement:
-        def check_cancelled(done: int) -> None:
-            if stop.is_set():
-                raise _Cancelled
-
+    def _run(self, task: Task, checkpoint: Checkpoint) -> Measurement:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
         placement = place_columns(
             cluster, workload, task.policy, columns(cluster, workload, order),
-            seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=check_cancelled,
+            seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=checkpoint,
             leave=reorder_departures(self.departures, order), beside=(self.run_count - 1) * len(workload),
             gpu_model=self.gpu_model,
         )  # fmt: skip

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Mapping
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from html import escape
@@ -31,6 +29,7 @@ from k8slab.experiments.scheduling.placement import (
     place_columns,
 )
 from k8slab.experiments.scheduling.placement_metrics import measured_row
+from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.policy import check_seed
@@ -233,43 +232,21 @@ class _Plan:
         return cls(cluster, dict(variants), arrival, leave, cases)
 
     def execute(self, workers: int, bar: ProgressBar, done: dict[str, _Done]) -> None:
-        """Fill `done` as variants finish. Kernels release the GIL, so threads use every core."""
-        stop = threading.Event()
-        pool = ThreadPoolExecutor(workers, thread_name_prefix="k8slab-what-if")
-        try:
-            names: dict[Future[_Done | None], str] = {
-                pool.submit(self._run, case, stop): name for name, case in self.cases.items()
-            }
-            waiting = set(names)
-            while waiting:
-                # A wait without end would keep Ctrl-C and the bar waiting too.
-                finished, waiting = wait(waiting, timeout=0.2, return_when=FIRST_COMPLETED)
-                for future in finished:
-                    found = future.result()
-                    assert found is not None, "only a stopped run has no result"
-                    done[names[future]] = found
-                    bar.advance()
-                bar.tick()
-        finally:
-            stop.set()
-            pool.shutdown(wait=False, cancel_futures=True)
+        """Add each variant to `done` when it finishes."""
+        for name, result in run_in_threads(self._run, self.cases, workers, bar.tick):
+            done[name] = result
+            bar.advance()
 
-    def _run(self, case: _Case, stop: threading.Event) -> _Done | None:
-        def check(pods: int) -> None:
-            if stop.is_set():
-                raise _Stopped
-
-        try:
-            check(0)
-            placement = place_columns(
-                self.cluster, case.workload, case.policy, case.given,
-                seed=case.seed, ties=case.ties, arrival=self.arrival, path=None, progress=check,
-                leave=self.leave, beside=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
-            )  # fmt: skip
-            # Here, and not when all have finished: this takes its time too, and there are other cores.
-            return _Done(placement, measured_row(placement, {}))
-        except _Stopped:
-            return None
+    def _run(self, name: str, checkpoint: Checkpoint) -> _Done:
+        checkpoint()
+        case = self.cases[name]
+        placement = place_columns(
+            self.cluster, case.workload, case.policy, case.given,
+            seed=case.seed, ties=case.ties, arrival=self.arrival, path=None, progress=checkpoint,
+            leave=self.leave, beside=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
+        )  # fmt: skip
+        # Metrics are computed here so that they, too, use all cores.
+        return _Done(placement, measured_row(placement, {}))
 
     def result(self, done: Mapping[str, _Done]) -> WhatIf | None:
         """By the variants' order, whatever order they finished in."""
@@ -287,10 +264,6 @@ class _Plan:
             for name in names
         ]
         return WhatIf(self.variants, {name: done[name].placement for name in names}, pd.DataFrame(rows))
-
-
-class _Stopped(Exception):
-    """The call is over; a run in the middle need not go on."""
 
 
 def _check(name: str, changes: object) -> None:
