@@ -13,7 +13,6 @@ import numpy.typing as npt
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.resources import PODS, ResourceSchema
-from k8slab.errors import InputError
 from k8slab.units import format_amount
 
 T = TypeVar("T", bound=Hashable)
@@ -151,10 +150,3 @@ def html_table(title: str, rows: Iterable[tuple[str, str]], note: str) -> str:
         f'<div style="font-family:sans-serif"><div style="font-size:1.1em;font-weight:600">{html.escape(title)}</div>'
         f'<table style="border-collapse:collapse;margin:4px 0">{cells}</table>{below}</div>'
     )
-
-
-def checked_count(what: str, count: int, least: int = 1) -> int:
-    """The count, if it is one; else an InputError that says what was wanted."""
-    if isinstance(count, bool) or not isinstance(count, int | np.integer) or count < least:
-        raise InputError(f"{what}={count!r}: wanted a whole number, {least} or more")
-    return int(count)

@@ -25,6 +25,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.text import decode, read_bytes, read_limited
 from k8slab.units import Quantity, counted, memory_bytes
+from k8slab.validation import check_integer
 
 FIELDS: Final = 18
 _NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _ASKED_CPUS, _ASKED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
@@ -41,7 +42,7 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
     processor; those that never ran are left out with a notice. The user is the namespace, "job" a label.
     Raises InputError with file and line for what is no such log.
     """
-    cores = _parts.checked_count("cores_per_pod", cores_per_pod)
+    cores = check_integer(cores_per_pod, "cores_per_pod", 1)
     file = Path(path)
     logged = _without_parts(_read(file))
     jobs = logged[(logged[:, _RUN] > 0) & (_processors(logged) > 0)]

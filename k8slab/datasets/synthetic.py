@@ -8,7 +8,6 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets import _parts
-from k8slab.datasets._parts import checked_count
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.pod_spec import ZONE
@@ -16,6 +15,7 @@ from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.limits import PODS as POD_LIMIT
+from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     from k8slab.datasets.cluster import Cluster
@@ -38,7 +38,7 @@ LARGEST_SHARE: Final = 1 / 7
 
 def synthetic_cluster(nodes: int, zones: int, seed: int) -> dict[str, Any]:
     """Return the arguments of Cluster.of for Cluster.synthetic."""
-    nodes, zones, seed = checked_count("nodes", nodes), checked_count("zones", zones), checked_count("seed", seed, 0)
+    nodes, zones, seed = check_integer(nodes, "nodes", 1), check_integer(zones, "zones", 1), check_integer(seed, "seed", 0)
     NODES.check(nodes, "Cluster.synthetic")
     shape = np.arange(nodes) % len(SHAPES)
     rng = np.random.default_rng([seed, 1])
@@ -55,9 +55,9 @@ def synthetic_cluster(nodes: int, zones: int, seed: int) -> dict[str, Any]:
 
 def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | None) -> dict[str, Any]:
     """Return the arguments of Workload.of for Workload.synthetic."""
-    pods = checked_count("pods", pods)
+    pods = check_integer(pods, "pods", 1)
     POD_LIMIT.check(pods, "Workload.synthetic")
-    classes, seed = min(checked_count("classes", classes), pods), checked_count("seed", seed, 0)
+    classes, seed = min(check_integer(classes, "classes", 1), pods), check_integer(seed, "seed", 0)
     if cluster is not None and not hasattr(cluster, "new_state"):
         raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster, or None")
     rng = np.random.default_rng([seed, 2])

@@ -19,6 +19,7 @@ import numpy as np
 
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, Requirement, Selector, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
+from k8slab.validation import is_integer
 
 _LABEL_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
 _NODE_OPERATORS: Final = (*_LABEL_OPERATORS, "Gt", "Lt")
@@ -215,7 +216,7 @@ def choice_of(found: object, path: str, options: tuple[str, ...]) -> str:
 
 def whole_of(found: object, path: str, least: int, most: int) -> int:
     """A whole number within bounds."""
-    if isinstance(found, bool) or not isinstance(found, int | np.integer):
+    if not is_integer(found):
         refuse(path, found, f"a whole number from {least:,} to {most:,}")
     if not (least <= found <= most or UNVALIDATED.get()):
         refuse(path, found, f"a whole number from {least:,} to {most:,}")

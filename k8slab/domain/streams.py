@@ -7,7 +7,7 @@ from struct import unpack_from
 
 import numpy as np
 
-from k8slab.errors import InputError
+from k8slab.validation import check_integer
 
 
 class Streams:
@@ -22,8 +22,7 @@ class Streams:
     """
 
     def __init__(self, seed: int) -> None:
-        if isinstance(seed, bool) or not isinstance(seed, int | np.integer) or seed < 0:
-            raise InputError(f"seed={seed!r}: wanted a whole number, 0 or more")
+        check_integer(seed, "seed", 0)
         self.seed = int(seed)
 
     def sequence(self, name: str) -> np.random.SeedSequence:

@@ -8,7 +8,7 @@ from itertools import islice
 
 from k8slab import limits
 from k8slab.errors import InputError
-from k8slab.policies.policy import check_seed
+from k8slab.validation import check_seed
 
 
 def checked_seeds(seeds: Iterable[int]) -> tuple[int, ...]:

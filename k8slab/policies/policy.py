@@ -30,6 +30,7 @@ from k8slab.policies.snapshot import Snapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
+from k8slab.validation import check_seed
 
 
 @dataclass(frozen=True, eq=False)
@@ -341,10 +342,3 @@ def _described(plugin: Any) -> dict[str, Any]:
 def _check_plugin(plugin: object, kind: str, method: str) -> None:
     if not hasattr(plugin, "name") or not hasattr(plugin, method):
         raise PluginError(f"{plugin!r} is no {kind}; make one with @k8slab.{kind}_plugin")
-
-
-def check_seed(seed: object) -> int:
-    """A seed as an int. Raises InputError unless it is a whole number from 0 to 2**63 - 1."""
-    if isinstance(seed, bool) or not isinstance(seed, (int, np.integer)) or not 0 <= seed < 2**63:
-        raise InputError(f"seed={seed!r} is not a whole number from 0 to 2**63 - 1")
-    return int(seed)

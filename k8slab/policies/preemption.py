@@ -22,6 +22,7 @@ from k8slab.errors import InputError
 from k8slab.policies.filtering import fit_message, refused_one
 from k8slab.policies.plugins.base import STATUS, SUCCESS, UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter
 from k8slab.policies.snapshot import Guest, Snapshot
+from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     from k8slab.policies.results import Evaluation
@@ -102,8 +103,7 @@ class DefaultPreemption:
 
     def __post_init__(self) -> None:
         for name, given in (("candidate_percent", self.candidate_percent), ("candidates", self.candidates)):
-            if isinstance(given, bool) or not isinstance(given, int | np.integer):
-                raise InputError(f"{self.name}: {name} is {given!r}, wanted a whole number")
+            check_integer(given, f"{self.name}: {name}")
         if not 0 <= self.candidate_percent <= 100:
             raise InputError(f"{self.name}: candidate_percent is {self.candidate_percent!r}, wanted 0 to 100")
         if self.candidates < 0 or self.candidates == self.candidate_percent == 0:

@@ -10,6 +10,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.errors import InputError
+from k8slab.validation import is_integer
 
 # Of each pair the first wins where a node has both.
 _REGION: Final = ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region")
@@ -38,7 +39,7 @@ class Sampling:
             ("percentage", self.percentage, 0, 100),
             ("at_least", self.at_least, 1, 2**31 - 1),
         ):
-            whole = isinstance(given, int | np.integer) and not isinstance(given, bool)
+            whole = is_integer(given)
             if not whole or not least <= given <= most:
                 limits = "0 to 100" if most == 100 else "1 or more"
                 raise InputError(f"sampled: {name} is {given!r}, wanted a whole number, {limits}")

@@ -13,6 +13,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
+from k8slab.validation import check_positive
 
 Span = str | int | float
 # A drawn time beyond this, 146 years, is cut off, so that sums of an instant and a span stay int64.
@@ -67,7 +68,7 @@ class Weibull:
 
     def __post_init__(self) -> None:
         duration_ns(self.mean, "Weibull, mean", least_ns=1)
-        _positive("Weibull", "shape", self.shape)
+        check_positive(self.shape, "Weibull: shape")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
         """int64[count]"""
@@ -84,7 +85,7 @@ class LogNormal:
 
     def __post_init__(self) -> None:
         duration_ns(self.median, "LogNormal, median", least_ns=1)
-        _positive("LogNormal", "sigma", self.sigma)
+        check_positive(self.sigma, "LogNormal: sigma")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
         """int64[count]"""
@@ -144,8 +145,3 @@ def as_distribution(value: Distribution | Span) -> Distribution:
 def whole_ns(spans: npt.NDArray[np.float64]) -> Ints:
     """Float nanoseconds as whole ones, none beyond LONGEST_NS."""
     return np.minimum(spans, float(LONGEST_NS)).astype(np.int64)
-
-
-def _positive(kind: str, name: str, value: float) -> None:
-    if not (math.isfinite(value) and value > 0):
-        raise InputError(f"{kind}: {name}={value!r}; wanted a number above 0")

@@ -10,22 +10,20 @@ import ast
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import cache
 from importlib import import_module
-from pathlib import Path
 
 import pytest
 
 import k8slab
-
-PACKAGE = Path(k8slab.__file__).parent
-ROOT = PACKAGE.parent
+from tests.support.imports import Import, all_imports, dotted, imports, layer_of_file, sources
+from tests.support.paths import ROOT
 
 # Layer -> the layers that it may import. Every layer may import errors and units.
 LAYERS: dict[str, set[str]] = {
+    "_compat": set(),
+    "_lazy": {"_compat"},
     "errors": set(),
+    "validation": set(),
     "units": set(),
     "limits": set(),
     "extras": set(),
@@ -44,9 +42,10 @@ LAYERS["simulation"] = {*LAYERS["facade"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
 EVERYTHING = {"cli", "raft", "__init__", "__main__"}
-FREE_FOR_ALL = {"errors", "extras", "units", "limits", "files"}
+FREE_FOR_ALL = {"_compat", "_lazy", "validation", "errors", "extras", "units", "limits", "files"}
 # A plot knows the result that it draws: when called, or for the type checker.
-WHEN_CALLED = {("analysis", "experiments"), ("simulation", "analysis")}
+WHEN_CALLED = {("simulation", "analysis")}
+FOR_TYPES = {("analysis", "experiments")}
 
 # Layer -> third-party packages that may be loaded with the module. numpy always may.
 THIRD_PARTY: dict[str, set[str]] = {
@@ -71,89 +70,6 @@ DEFAULT_FACTORIES = {"domain/models.py"}
 STOPWATCHES = {"time.perf_counter", "time.monotonic"}
 
 
-@dataclass(frozen=True)
-class Import:
-    """One imported module, and where it stands."""
-
-    file: str
-    line: int
-    module: str
-    place: str  # "module", "function" or "types"
-
-    @property
-    def layer(self) -> str:
-        return layer_of_file(self.file)
-
-    @property
-    def top(self) -> str:
-        return self.module.split(".")[0]
-
-    @property
-    def ours(self) -> str | None:
-        """The layer of ours that is imported, if any."""
-        parts = self.module.split(".")
-        return (parts[1] if len(parts) > 1 else "__init__") if parts[0] == "k8slab" else None
-
-    def __str__(self) -> str:
-        return f"k8slab/{self.file}:{self.line} imports {self.module} ({self.place} level)"
-
-
-def layer_of_file(file: str) -> str:
-    return file.split("/")[0].removesuffix(".py")
-
-
-@cache
-def sources() -> list[tuple[str, ast.Module]]:
-    files = sorted(PACKAGE.rglob("*.py"))
-    return [(f.relative_to(PACKAGE).as_posix(), ast.parse(f.read_text(encoding="utf-8"))) for f in files]
-
-
-def imports(file: str, tree: ast.Module) -> Iterator[Import]:
-    yield from _imports(file, tree.body, "module")
-
-
-def _imports(file: str, body: list[ast.stmt], place: str) -> Iterator[Import]:
-    for node in body:
-        if isinstance(node, ast.Import):
-            yield from (Import(file, node.lineno, alias.name, place) for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            yield from (Import(file, node.lineno, name, place) for name in imported_from(file, node))
-        else:
-            inner = "function" if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) else place
-            if isinstance(node, ast.If) and any("TYPE_CHECKING" in dotted(part) for part in ast.walk(node.test)):
-                inner = "types"
-            for field in ("body", "handlers", "orelse", "finalbody"):
-                children = getattr(node, field, [])
-                if isinstance(children, list):
-                    yield from _imports(file, children, inner)
-
-
-def dotted(node: ast.AST) -> str:
-    """What a name or an attribute says; ast.unparse takes ten times as long for that."""
-    if isinstance(node, ast.Attribute):
-        return f"{dotted(node.value)}.{node.attr}"
-    return node.id if isinstance(node, ast.Name) else "()"
-
-
-def imported_from(file: str, node: ast.ImportFrom) -> list[str]:
-    """`from k8slab import x` and `from . import x` name x; `from k8slab.a import x` names k8slab.a."""
-    package = ["k8slab", *file.split("/")[:-1]]
-    base = package[: len(package) - node.level + 1] if node.level else []
-    module = ".".join([*base, *([node.module] if node.module else [])])
-    if module != "k8slab":
-        return [module]
-    return [f"k8slab.{a.name}" if is_module(a.name) else "k8slab" for a in node.names]
-
-
-def is_module(name: str) -> bool:
-    return (PACKAGE / name).is_dir() or (PACKAGE / f"{name}.py").is_file()
-
-
-@cache
-def all_imports() -> list[Import]:
-    return [found for file, tree in sources() for found in imports(file, tree)]
-
-
 def told(wrong: list[Import]) -> str:
     return "\n".join(map(str, wrong))
 
@@ -176,7 +92,7 @@ class C:
     found = [(i.module, i.place) for i in imports("policies/x.py", ast.parse(text))]
     assert found == [
         ("os", "module"), ("k8slab.state", "module"), ("typing", "module"), ("k8slab.units", "module"),
-        ("k8slab.policies", "module"), ("pandas", "types"), ("k8slab.domain.columns", "function"), ("yaml", "function"),
+        ("k8slab.policies.plugins", "module"), ("pandas", "types"), ("k8slab.domain.columns", "function"), ("yaml", "function"),
     ]  # fmt: skip
 
 
@@ -190,6 +106,8 @@ def test_layers_import_only_what_lies_below_them():
         if found.ours is None or found.layer in EVERYTHING:
             return True
         if found.ours in FREE_FOR_ALL | {found.layer} | LAYERS[found.layer]:
+            return True
+        if found.place == "types" and (found.layer, found.ours) in FOR_TYPES:
             return True
         return found.place != "module" and (found.layer, found.ours) in WHEN_CALLED
 

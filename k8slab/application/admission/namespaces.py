@@ -17,6 +17,7 @@ from k8slab.domain.api_parsing import check_kinds, listed
 from k8slab.domain.resources import is_known
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import Quantity, parse_quantity
+from k8slab.validation import check_integer
 
 # What a quota may name: of pods, these; those that pods may request beside them; and what isn't theirs.
 _STANDARD: Final = ("cpu", "memory", "ephemeral-storage")
@@ -129,8 +130,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
         if names.count(name) > 1:
             raise InputError(f"two namespaces are named {name!r}; wanted one, with all its quotas")
     for name, value in priority_classes.items():
-        if isinstance(value, bool) or not isinstance(value, int) or not -(2**31) <= value < 2**31:
-            raise InputError(f"priority class {name!r}: {value!r}; wanted a whole number within int32")
+        check_integer(value, f"priority class {name!r}: value", -(2**31), 2**31 - 1)
     known = {**SYSTEM_CLASSES, **priority_classes}
     for namespace in namespaces:
         for quota in namespace.quotas:

@@ -28,6 +28,7 @@ from k8slab.domain.raft import (
 from k8slab.domain.raft.errors import MemberStopped
 from k8slab.domain.raft.messages import NOBODY
 from k8slab.errors import InputError
+from k8slab.validation import check_integer
 
 _LOG: Final = logging.getLogger("k8slab")
 Result = TypeVar("Result")
@@ -138,8 +139,7 @@ class ConsensusManager:
     ) -> None:
         if send is not None and transport is not None:
             raise InputError("messages can go to one place: give send or transport, not both")
-        if isinstance(snapshot_every, bool) or not isinstance(snapshot_every, int) or snapshot_every < 1:
-            raise InputError(f"snapshot_every={snapshot_every!r}: wanted a whole number of entries, 1 or more")
+        check_integer(snapshot_every, "snapshot_every", 1)
         self._snapshot_every = snapshot_every
         self._alone_with_log = apply is None
         # The log holds the caller's entries alone, hence no entry at an election.

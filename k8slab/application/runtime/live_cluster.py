@@ -35,9 +35,10 @@ from k8slab.domain.ports import (
 from k8slab.domain.replicas import replicate
 from k8slab.domain.resources import PODS
 from k8slab.domain.row_map import RowMap
-from k8slab.errors import InputError, StateConflict, UnknownName
+from k8slab.errors import StateConflict, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies import Policy
+from k8slab.validation import check_integer
 
 
 class LiveCluster:
@@ -123,8 +124,7 @@ class LiveCluster:
 
     def deploy(self, name: str, template: Pod, replicas: int) -> None:
         """Keep so many pods like this one."""
-        if isinstance(replicas, bool) or not isinstance(replicas, int) or replicas < 0:
-            raise InputError(f"deployment {name!r}: replicas={replicas!r}; wanted a whole number, 0 or more")
+        replicas = check_integer(replicas, f"deployment {name!r}: replicas", 0)
         REPLICAS.check(replicas, f"deployment {name!r}")
         with self._state.lock:
             request = self._state.schema.vector({PODS: 1, **request_of(template)})

@@ -21,10 +21,10 @@ from k8slab.errors import K8slabError
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.hints import hints_of
 from k8slab.policies.plugins import SchedulingGates
-from k8slab.policies.policy import check_seed
 from k8slab.policies.preemption import Preemption
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import Snapshot
+from k8slab.validation import check_seed
 
 if TYPE_CHECKING:
     import pandas as pd

@@ -18,6 +18,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.health.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, PluginError
+from k8slab.validation import check_positive
 
 MILLISECOND_NS: Final = 1_000_000
 
@@ -51,7 +52,7 @@ class FixedTimeout:
     memory = 1
 
     def __post_init__(self) -> None:
-        _positive(self, "timeout_ns")
+        check_positive(self.timeout_ns, f"{self}: timeout_ns", allow_infinity=True)
 
     @property
     def patience_ns(self) -> int:
@@ -80,7 +81,8 @@ class LeaseMonitor:
     memory = 1
 
     def __post_init__(self) -> None:
-        _positive(self, "grace_ns", "period_ns")
+        for name in ("grace_ns", "period_ns"):
+            check_positive(getattr(self, name), f"{self}: {name}", allow_infinity=True)
 
     @property
     def patience_ns(self) -> int:
@@ -117,7 +119,8 @@ class PhiAccrual:
     longest_ns: int = 120 * SECOND_NS
 
     def __post_init__(self) -> None:
-        _positive(self, "threshold", "window", "expected_ns", "min_deviation_ns", "longest_ns")
+        for name in ("threshold", "window", "expected_ns", "min_deviation_ns", "longest_ns"):
+            check_positive(getattr(self, name), f"{self}: {name}", allow_infinity=True)
         if self.threshold > 300:
             raise InputError(f"{self}: a chance of 10^-{self.threshold:g} is no number any more; wanted 300 or less")
 
@@ -206,10 +209,3 @@ def _checked(detector: FailureDetector, arrivals_ns: Ints) -> Ints:
 
 def _running(values: Ints) -> Ints:
     return np.concatenate([[0], np.cumsum(values)])
-
-
-def _positive(detector: object, *names: str) -> None:
-    for name in names:
-        value = getattr(detector, name)
-        if isinstance(value, bool) or not isinstance(value, int | float) or not value > 0:
-            raise InputError(f"{detector}: {name}={value!r}; wanted a number above 0")

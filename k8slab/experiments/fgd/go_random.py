@@ -15,7 +15,7 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.errors import InputError
+from k8slab.validation import check_seed
 
 Words = npt.NDArray[np.uint64]
 
@@ -40,7 +40,7 @@ class GoRandom:
     """
 
     def __init__(self, seed: int) -> None:
-        self._cells: list[int] = _filled(check_go_seed(seed), (40, 20)).__xor__(_table()).tolist()
+        self._cells: list[int] = _filled(check_seed(seed), (40, 20)).__xor__(_table()).tolist()
         self._tap, self._feed = 0, START
 
     def uint64(self) -> int:
@@ -96,13 +96,6 @@ class GoRandom:
             while product & _LOW < least:
                 product = ((self.int63() >> 31) & _LOW) * n
         return product >> 32
-
-
-def check_go_seed(seed: int) -> int:
-    """The seed, or InputError if Go would not take it for what it says."""
-    if isinstance(seed, bool) or not isinstance(seed, int | np.integer) or not 0 <= seed <= HIGHEST_SEED:
-        raise InputError(f"seed {seed!r} is out of range; wanted a whole number from 0 to 2^63 - 1")
-    return int(seed)
 
 
 def _lehmer(seed: int) -> Iterator[int]:

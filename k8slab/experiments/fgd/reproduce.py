@@ -12,7 +12,6 @@ from typing import Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.fgd.go_random import check_go_seed
 from k8slab.experiments.fgd.reproduction import CURVES, Reproduction
 from k8slab.experiments.fgd.run import POLICIES, curves, run_fgd, summary
 from k8slab.experiments.fgd.trace import TRACES, Trace, read_trace
@@ -22,6 +21,7 @@ from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT
 from k8slab.limits import WORKERS
+from k8slab.validation import check_seed
 
 SEEDS: Final = tuple(range(42, 52))
 JOURNAL: Final = "runs.jsonl"
@@ -172,4 +172,4 @@ def _policies(names: Iterable[str] | None) -> list[str]:
 
 def _seeds(seeds: Iterable[int] | None) -> list[int]:
     SEED_LIMIT.check(length_hint(seeds), "seeds")
-    return [check_go_seed(seed) for seed in dict.fromkeys(SEEDS if seeds is None else seeds)] or list(SEEDS)
+    return [check_seed(seed) for seed in dict.fromkeys(SEEDS if seeds is None else seeds)] or list(SEEDS)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats
-from k8slab.errors import InputError, Interrupted
+from k8slab.errors import Interrupted
 from k8slab.experiments.parallel import side_by_side
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.statistics import identical_runs, paired_differences
@@ -18,6 +18,7 @@ from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import write_text
 from k8slab.limits import SEEDS
 from k8slab.units import format_duration
+from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -33,8 +34,7 @@ def lived_otherwise(
     base: Run, otherwise: Simulation, seeds: int, workers: int | None, progress: bool
 ) -> Counterfactual:
     """See `Run.counterfactual`."""
-    if isinstance(seeds, bool) or not isinstance(seeds, int) or seeds < 1:
-        raise InputError(f"seeds={seeds!r}; wanted a whole number, 1 or more")
+    seeds = check_integer(seeds, "seeds", 1)
     SEEDS.check(seeds, "seeds")
     until_ns, runs = base.until_ns, 2 * seeds - 1
     span = f"{until_ns}ns"

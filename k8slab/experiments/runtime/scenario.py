@@ -34,6 +34,7 @@ from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet, initial_pods
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import amount, duration_ns
+from k8slab.validation import check_integer
 
 Table = Mapping[str, Any]
 
@@ -270,8 +271,7 @@ class _Reader:
     def workloads(self, kind: type, table: Table, where: str) -> list[Any]:
         """One workload, or `count` of them, which are called NAME-0, NAME-1, ..."""
         count = table.get("count", 1)
-        if isinstance(count, bool) or not isinstance(count, int) or count < 1:
-            raise InputError(f"{self.source}, {where}: count is {count!r}; wanted a whole number, 1 or more")
+        check_integer(count, f"{self.source}, {where}: count", 1)
         WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
         rest = {key: value for key, value in table.items() if key != "count"}
         makers: dict[str, Any] = {"usage": partial(self.build, Usage)}

@@ -24,13 +24,13 @@ from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.policy import check_seed
 from k8slab.policies.preemption import use_budgets
 from k8slab.policies.results import Eviction
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.snapshot import Guest, Snapshot
 from k8slab.policies.ties import check_ties
 from k8slab.units import counted
+from k8slab.validation import check_seed, is_integer
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -605,7 +605,7 @@ class Placement:
                 few = self.workload.names[: min(len(self), 20_000)]
                 raise UnknownName("pod", pod, few)
             return row
-        if isinstance(pod, bool) or not isinstance(pod, int | np.integer):
+        if not is_integer(pod):
             raise InputError(f"pod is {pod!r}; wanted its name, or its row in the workload")
         if not 0 <= pod < len(self):
             raise InputError(f"pod row {pod} is not one of 0..{len(self) - 1}")

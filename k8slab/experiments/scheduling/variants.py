@@ -32,10 +32,10 @@ from k8slab.experiments.scheduling.placement_metrics import measured_row
 from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
-from k8slab.policies.policy import check_seed
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.ties import check_ties
 from k8slab.units import counted
+from k8slab.validation import check_seed, is_number
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -284,7 +284,7 @@ def _factors(name: str, given: Any, workload: Workload) -> dict[str, float]:
     for resource, factor in factors.items():
         if resource not in names:
             raise UnknownName(f"resource of variant {name!r}", resource, names)
-        number = isinstance(factor, int | float | np.integer | np.floating) and not isinstance(factor, bool)
+        number = is_number(factor)
         if not number or not 0 <= factor < np.inf:
             raise InputError(f"variant {name!r}: requests of {resource} times {factor!r}; wanted a number, 0 or more")
     return {resource: float(factor) for resource, factor in factors.items() if factor != 1}

@@ -15,9 +15,10 @@ from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.errors import StateConflict
 from k8slab.policies.engine.dispatch import place
 from k8slab.policies.engine.stepwise import Run, place_stepwise
-from k8slab.policies.policy import Policy, check_seed
+from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions, Path
 from k8slab.policies.ties import Ties, check_ties
+from k8slab.validation import check_seed
 
 # A pod of these is no longer where it was decided to go.
 _MOVES: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")

@@ -19,6 +19,7 @@ from k8slab.errors import InputError
 from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
 from k8slab.policies.snapshot import Snapshot
+from k8slab.validation import check_integer
 
 CHOICES: Final = ("fullest", "fragmented", "random")
 
@@ -45,8 +46,8 @@ class GpuDevices(GpuDeviceFit):
             raise InputError(f"GpuDevices: choice={self.choice!r} is none of {', '.join(map(repr, CHOICES))}")
         for what in ("largest_cpu_milli", "largest_gpus"):
             given = getattr(self, what)
-            if given is not None and (isinstance(given, bool) or not isinstance(given, int) or given < 1):
-                raise InputError(f"GpuDevices: {what}={given!r}; wanted a whole number, 1 or more")
+            if given is not None:
+                object.__setattr__(self, what, check_integer(given, f"GpuDevices: {what}", 1))
 
     @classmethod
     def for_score(cls, score: object, **arguments: Any) -> GpuDevices:

@@ -29,6 +29,7 @@ from k8slab.domain.resources import (
 )
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.validation import is_integer
 
 # A score multiplies two weighted parts of 10,000; float64 holds their sums exactly up to here.
 MOST_WEIGHT: Final = 10_000
@@ -50,7 +51,7 @@ class ResourceScore(ABC):
 
     def __post_init__(self) -> None:
         for resource, weight in (self.resources or {}).items():
-            whole = isinstance(weight, int | np.integer) and not isinstance(weight, bool)
+            whole = is_integer(weight)
             if not whole or not 0 <= weight <= MOST_WEIGHT:
                 raise InputError(
                     f"{self.name}: weight of {resource!r} is {weight!r}, not a whole number from 0 to {MOST_WEIGHT:,}"

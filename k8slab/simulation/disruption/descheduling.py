@@ -15,6 +15,7 @@ from k8slab.simulation.disruption.evictor import daemon_pods, evicting
 from k8slab.simulation.distributions import Span
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
+from k8slab.validation import check_integer
 
 _LOW = {"cpu": 20.0, "memory": 20.0, "pods": 20.0}
 _HIGH = {"cpu": 50.0, "memory": 50.0, "pods": 50.0}
@@ -72,8 +73,8 @@ class Descheduler:
         for key in ("number_of_nodes", "max_per_node", "max_per_namespace", "max_total"):
             value = getattr(self, key)
             unlimited = value is None and key != "number_of_nodes"
-            if not unlimited and (isinstance(value, bool) or not isinstance(value, int) or value < 0):
-                raise InputError(f"{self}: {key}={value!r}; wanted a whole number, 0 or more")
+            if not unlimited:
+                check_integer(value, f"{self}: {key}", 0)
 
     def __str__(self) -> str:
         return f"descheduler {self.name!r}"

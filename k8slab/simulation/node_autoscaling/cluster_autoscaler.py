@@ -7,8 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, Final
 
-import numpy as np
-
 from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
 from k8slab.application.node_autoscaling.running_pods import PodKinds
@@ -29,6 +27,7 @@ from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_g
 from k8slab.simulation.runtime.fast_forward import Stretch
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
+from k8slab.validation import check_integer, check_number
 
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")
 _WHOLE: Final = (
@@ -115,14 +114,12 @@ class ClusterAutoscaler:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "scan_interval"))
         for key, most in (("utilization_threshold", 1), ("max_unready_percent", 100)):
             value = getattr(self, key)
-            if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= most:
-                raise InputError(f"{self}: {key}={value!r}; wanted 0 to {most}")
+            check_number(value, f"{self}: {key}", 0, most)
         cutoff = "expendable_pods_priority_cutoff"
         whole_of(getattr(self, cutoff), f"{self}: {cutoff}", -(2**31), 2**31 - 1)
         for key in _WHOLE:
             value = getattr(self, key)
-            if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < 0:
-                raise InputError(f"{self}: {key}={value!r}; wanted a whole number, 0 or more")
+            check_integer(value, f"{self}: {key}", 0)
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"

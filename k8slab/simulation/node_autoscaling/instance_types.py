@@ -19,6 +19,7 @@ from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Span, as_distribution
 from k8slab.units import Quantity, amount, duration_ns, format_amount
+from k8slab.validation import check_integer, check_number
 
 # Tells which group a node is of; a node without it belongs to none, and no autoscaler touches it.
 GROUP_LABEL: Final = "node-group"
@@ -62,10 +63,10 @@ class InstanceType:
             least = int(name in (CPU, MEMORY))
             if amount(name, value, f"{self}, {name}") < least:
                 raise InputError(f"{self}: {name}={value!r}; wanted {'more than 0' if least else '0 or more'}")
-        _number(self, "price_per_hour", 0.0)
-        _number(self, "launch_failure", 0.0, 1.0)
+        check_number(self.price_per_hour, f"{self}: price_per_hour", 0)
+        check_number(self.launch_failure, f"{self}: launch_failure", 0, 1)
         if self.limit is not None:
-            _whole(self, "limit", 0)
+            check_integer(self.limit, f"{self}: limit", 0)
         _parsed_taints(self)
         if isinstance(self.boot, Mapping):
             object.__setattr__(self, "boot", _distribution(self.boot, f"{self}, boot"))
@@ -116,12 +117,12 @@ class NodeGroup:
         check_kinds(self, f"{self}")
         if not isinstance(self.instance_type, InstanceType):
             raise InputError(f"{self}: instance_type={self.instance_type!r}; wanted an InstanceType")
-        _whole(self, "min_size", 0)
-        _whole(self, "max_size", 1)
+        check_integer(self.min_size, f"{self}: min_size", 0)
+        check_integer(self.max_size, f"{self}: max_size", 1)
         if self.min_size > self.max_size:
             raise InputError(f"{self}: min_size={self.min_size} is above max_size={self.max_size}")
         if self.initial is not None:
-            _whole(self, "initial", 0)
+            check_integer(self.initial, f"{self}: initial", 0)
             if not self.min_size <= self.initial <= self.max_size:
                 raise InputError(
                     f"{self}: initial={self.initial} is not within min_size={self.min_size} and "
@@ -136,7 +137,7 @@ class NodeGroup:
         if self.all_or_nothing and self.min_size not in (0, self.max_size):
             raise InputError(f"{self}: all or nothing, but min_size={self.min_size}; wanted 0 or {self.max_size}")
         if self.utilization_threshold is not None:
-            _number(self, "utilization_threshold", 0.0, 1.0)
+            check_number(self.utilization_threshold, f"{self}: utilization_threshold", 0, 1)
         for key in ("unneeded_time", "unready_time"):
             if getattr(self, key) is not None:
                 duration_ns(getattr(self, key), f"{self}: {key}")
@@ -243,17 +244,3 @@ def _parsed_taints(one: InstanceType | NodeGroup) -> Taints:
         return parse_taints(",".join(texts))
     except ValueError as error:
         raise InputError(f"{one}: taint {error.args[0]!r}; wanted {TAINTS_WANTED}") from error
-
-
-def _number(one: object, key: str, low: float, high: float = float("inf")) -> None:
-    value = getattr(one, key)
-    wanted = f"a number, {low:g} or more" if high == float("inf") else f"a number from {low:g} to {high:g}"
-    good = isinstance(value, int | float) and not isinstance(value, bool) and low <= value <= high
-    if not good or value == float("inf"):
-        raise InputError(f"{one}: {key}={value!r}; wanted {wanted}")
-
-
-def _whole(one: object, key: str, least: int) -> None:
-    value = getattr(one, key)
-    if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < least:
-        raise InputError(f"{one}: {key}={value!r}; wanted a whole number, {least} or more")

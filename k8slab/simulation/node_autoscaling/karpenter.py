@@ -38,6 +38,7 @@ from k8slab.simulation.node_autoscaling.instance_types import InstanceType, Node
 from k8slab.simulation.runtime.fast_forward import Stretch
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
+from k8slab.validation import check_positive, is_integer
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # Of one type of a pool; what bounds a pool are its limits.
@@ -126,10 +127,8 @@ class NodePool:
             raise UnknownName("consolidation policy", self.consolidation_policy, POLICIES, f"In {self}.")
         if self.balanced_k != BALANCED_K and self.consolidation_policy != BALANCED:
             raise InputError(f"{self}: balanced_k={self.balanced_k!r} without consolidation_policy={BALANCED!r}")
-        k = self.balanced_k
-        if isinstance(k, bool) or not isinstance(k, int | float) or not 0 < k < float("inf"):
-            raise InputError(f"{self}: balanced_k={k!r}; wanted a number above 0")
-        whole = isinstance(self.weight, int | np.integer) and not isinstance(self.weight, bool)
+        check_positive(self.balanced_k, f"{self}: balanced_k")
+        whole = is_integer(self.weight)
         if not whole or not 0 <= self.weight <= 100:
             raise InputError(f"{self}: weight={self.weight!r}; wanted a whole number from 0 to 100")
         for name, value in self.limits.items():

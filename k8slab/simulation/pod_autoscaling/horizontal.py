@@ -6,10 +6,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
-from numbers import Real
 from typing import Any, Final, TypeVar
-
-import numpy as np
 
 from k8slab.application.pod_autoscaling.horizontal_rules import METRIC_TYPES
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
@@ -46,6 +43,7 @@ from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler, build_vertical
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns, parse_quantity, round_up
+from k8slab.validation import check_integer, is_number
 
 _MILLI: Final = 1000
 _TARGETS: Final = {
@@ -58,10 +56,6 @@ _TARGETS: Final = {
 _TARGET_TYPES: Final = {"utilization": "Utilization", "average": "AverageValue", "value": "Value"}
 T = TypeVar("T")
 Table = Mapping[str, Any]
-
-
-def _is_number(value: object) -> bool:
-    return isinstance(value, Real) and not isinstance(value, bool)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -114,7 +108,7 @@ class Metric:
     def _target(self, given: str, resource: str) -> int:
         value = getattr(self, given)
         if given == "utilization":
-            if not _is_number(value) or value % 1 != 0:
+            if not is_number(value) or value % 1 != 0:
                 raise InputError(f"a {self.kind} metric with utilization={value!r}; wanted a whole number of per cent")
             return int(value)
         if resource:
@@ -168,7 +162,7 @@ class ScalingBehavior:
         window = None if self.window is None else _seconds(self.window, "window")
         if window is not None and window > 3600:
             raise InputError(f"window={self.window!r}; wanted 0s to 1h")
-        if self.tolerance is not None and not (_is_number(self.tolerance) and self.tolerance >= 0):
+        if self.tolerance is not None and not (is_number(self.tolerance) and self.tolerance >= 0):
             raise InputError(f"tolerance={self.tolerance!r}; wanted a fraction, 0 or more")
         policies: Any = self.policies
         if policies == () and self.select != "Disabled":
@@ -189,7 +183,7 @@ class AutoscalerFlags:
 
     def __post_init__(self) -> None:
         duration_ns(self.period, "flags, period", least_ns=1)
-        if not (_is_number(self.tolerance) and self.tolerance >= 0):
+        if not (is_number(self.tolerance) and self.tolerance >= 0):
             raise InputError(f"flags: tolerance={self.tolerance!r}; wanted a fraction, 0 or more")
         self.config()
 
@@ -318,7 +312,7 @@ class ThresholdAutoscaler:
             duration_ns(self.period, "period", least_ns=1)
             for key in ("target_cpu", "target_memory"):
                 value = getattr(self, key)
-                if not (_is_number(value) and 0 < value < float("inf")):
+                if not (is_number(value) and 0 < value < float("inf")):
                     raise InputError(f"{key}={value!r}; wanted per cent above 0")
 
     def __str__(self) -> str:
@@ -460,8 +454,7 @@ def _named(one: object) -> Iterator[None]:
 def _whole_bounds(one: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
     least, most = one.min_replicas, one.max_replicas
     for key, value, lowest in (("min_replicas", least, 0), ("max_replicas", most, 1)):
-        if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < lowest:
-            raise InputError(f"{one}: {key}={value!r}; wanted a whole number, {lowest} or more")
+        check_integer(value, f"{one}: {key}", lowest)
     REPLICAS.check(least, f"{one}: min_replicas")
     if least > most:
         raise InputError(f"{one}: min_replicas={least} is above max_replicas={most}")

@@ -13,6 +13,7 @@ import numpy.typing as npt
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import duration_ns
+from k8slab.validation import check_integer
 
 Duration = str | int | float
 Range = Duration | Sequence[Duration]
@@ -101,8 +102,7 @@ class Store:
             if key not in event:
                 raise InputError(f"{where}: no {key!r}; wanted a time such as '10m'")
         count = event.get("members", 1)
-        if isinstance(count, bool) or not isinstance(count, int) or not 1 <= count <= self.members:
-            raise InputError(f"{where}, members: {count!r}; wanted 1 to {self.members}, of which one is the leader")
+        check_integer(count, f"{where}: members", 1, self.members)
         at = duration_ns(event["at"], f"{where}, at")
         return at, duration_ns(event["duration"], f"{where}, duration", least_ns=1), count
 

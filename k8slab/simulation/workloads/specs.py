@@ -20,6 +20,7 @@ from k8slab.simulation.distributions import Distribution, Span, as_distribution
 from k8slab.simulation.workloads.arrivals import ArrivalProcess
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import Quantity, amount, duration_ns
+from k8slab.validation import check_integer
 
 
 @dataclass(frozen=True)
@@ -90,7 +91,7 @@ class _Template:
             if not isinstance(value, str):
                 raise InputError(f"{self}: label {name}={describe(value)}; wanted a text")
         self._check_tolerations()
-        self._whole("priority", self.priority, -(2**31))
+        check_integer(self.priority, f"{self}: priority", -(2**31))
         duration_ns(self.startup, f"{self}: startup")
         if not isinstance(self.spec.get("schedulerName", ""), str):
             raise InputError(f"{self}: spec.schedulerName must be text")
@@ -123,10 +124,6 @@ class _Template:
             if not fine:
                 raise InputError(f'{self}: tolerations, {text!r}; wanted texts as "key=value:Effect", "key" or "*"')
 
-    def _whole(self, key: str, value: Any, least: int) -> None:
-        if isinstance(value, bool) or not isinstance(value, int) or value < least:
-            raise InputError(f"{self}: {key}={value!r}; wanted a whole number, {least} or more")
-
 
 @dataclass(frozen=True)
 class Deployment(_Template):
@@ -144,7 +141,7 @@ class Deployment(_Template):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self._whole("replicas", self.replicas, 0)
+        check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
 
 
@@ -168,7 +165,7 @@ class StatefulSet(_Template):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self._whole("replicas", self.replicas, 0)
+        check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
         if not isinstance(self.parallel, bool):
             raise InputError(f"{self}: parallel={self.parallel!r}; wanted true or false")
@@ -196,10 +193,10 @@ class Job(_Template):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self._whole("completions", self.completions, 1)
-        self._whole("parallelism", self.parallelism, 1)
+        check_integer(self.completions, f"{self}: completions", 1)
+        check_integer(self.parallelism, f"{self}: parallelism", 1)
         REPLICAS.check(min(self.parallelism, self.completions), f"{self}: parallelism")
-        self._whole("backoff_limit", self.backoff_limit, 0)
+        check_integer(self.backoff_limit, f"{self}: backoff_limit", 0)
         duration_ns(self.at, f"{self}: at")
         as_distribution(self.durations)
 

@@ -1,0 +1,59 @@
+"""Checks of numeric arguments, with one form of error message.
+
+`where` names the argument, including its owner if it has one: `"Deployment 'web': replicas"`.
+"""
+
+from __future__ import annotations
+
+import math
+from numbers import Integral, Real
+from typing import Any, Final, TypeGuard
+
+from k8slab.errors import InputError
+
+MAX_SEED: Final = 2**63 - 1
+
+
+def is_integer(value: object) -> TypeGuard[int]:
+    """Return whether `value` is a Python or NumPy integer. A bool is not."""
+    return isinstance(value, Integral) and not isinstance(value, bool)
+
+
+def is_number(value: object) -> bool:
+    """Return whether `value` is a Python or NumPy real number. A bool is not."""
+    return isinstance(value, Real) and not isinstance(value, bool)
+
+
+def check_integer(value: Any, where: str, minimum: int | None = None, maximum: int | None = None) -> int:
+    """Return `value` as an int. Raises InputError unless it is an integer within the inclusive bounds."""
+    if not (is_integer(value) and _within(value, minimum, maximum)):
+        raise InputError(f"{where}={value!r}; expected an integer{_describe_bounds(minimum, maximum)}")
+    return int(value)
+
+
+def check_number(value: Any, where: str, minimum: int | None = None, maximum: int | None = None) -> float:
+    """Return `value` as a float. Raises InputError unless it is a finite number within the inclusive bounds."""
+    if not (is_number(value) and -math.inf < value < math.inf and _within(value, minimum, maximum)):
+        raise InputError(f"{where}={value!r}; expected a number{_describe_bounds(minimum, maximum)}")
+    return float(value)
+
+
+def check_positive(value: Any, where: str, *, allow_infinity: bool = False) -> None:
+    """Raise InputError unless `value` is a number above 0."""
+    if not (is_number(value) and value > 0 and (allow_infinity or value < math.inf)):
+        raise InputError(f"{where}={value!r}; expected a number above 0")
+
+
+def check_seed(seed: object) -> int:
+    """Return `seed` as an int. Raises InputError unless it is an integer from 0 to 2**63 - 1."""
+    return check_integer(seed, "seed", 0, MAX_SEED)
+
+
+def _within(value: float, minimum: int | None, maximum: int | None) -> bool:
+    return (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
+
+
+def _describe_bounds(minimum: int | None, maximum: int | None) -> str:
+    if maximum is None:
+        return "" if minimum is None else f", {minimum:,} or more"
+    return f", {maximum:,} or less" if minimum is None else f" from {minimum:,} to {maximum:,}"

@@ -1,0 +1,100 @@
+"""List the imports in the package's source files."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+import k8slab
+
+PACKAGE = Path(k8slab.__file__).parent
+
+
+@dataclass(frozen=True)
+class Import:
+    """One imported module, and where it stands."""
+
+    file: str
+    line: int
+    module: str
+    place: str  # "module", "function" or "types"
+
+    @property
+    def layer(self) -> str:
+        return layer_of_file(self.file)
+
+    @property
+    def top(self) -> str:
+        return self.module.split(".")[0]
+
+    @property
+    def ours(self) -> str | None:
+        """The layer of ours that is imported, if any."""
+        parts = self.module.split(".")
+        return (parts[1] if len(parts) > 1 else "__init__") if parts[0] == "k8slab" else None
+
+    def __str__(self) -> str:
+        return f"k8slab/{self.file}:{self.line} imports {self.module} ({self.place} level)"
+
+
+def layer_of_file(file: str) -> str:
+    return file.split("/")[0].removesuffix(".py")
+
+
+@cache
+def sources() -> list[tuple[str, ast.Module]]:
+    files = sorted(PACKAGE.rglob("*.py"))
+    return [(f.relative_to(PACKAGE).as_posix(), ast.parse(f.read_text(encoding="utf-8"))) for f in files]
+
+
+def imports(file: str, tree: ast.Module) -> Iterator[Import]:
+    yield from _imports(file, tree.body, "module")
+
+
+def _imports(file: str, body: list[ast.stmt], place: str) -> Iterator[Import]:
+    for node in body:
+        if isinstance(node, ast.Import):
+            yield from (Import(file, node.lineno, alias.name, place) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from (Import(file, node.lineno, name, place) for name in imported_from(file, node))
+        else:
+            inner = "function" if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) else place
+            if isinstance(node, ast.If) and any("TYPE_CHECKING" in dotted(part) for part in ast.walk(node.test)):
+                inner = "types"
+            for field in ("body", "handlers", "orelse", "finalbody"):
+                children = getattr(node, field, [])
+                if isinstance(children, list):
+                    yield from _imports(file, children, inner)
+
+
+def dotted(node: ast.AST) -> str:
+    """What a name or an attribute says; ast.unparse takes ten times as long for that."""
+    if isinstance(node, ast.Attribute):
+        return f"{dotted(node.value)}.{node.attr}"
+    return node.id if isinstance(node, ast.Name) else "()"
+
+
+def imported_from(file: str, node: ast.ImportFrom) -> list[str]:
+    """Return the modules that a `from` statement loads. `from a import x` loads `a.x` if that is a module."""
+    package = ["k8slab", *file.split("/")[:-1]]
+    base = package[: len(package) - node.level + 1] if node.level else []
+    module = ".".join([*base, *([node.module] if node.module else [])])
+    candidates = [f"{module}.{alias.name}" for alias in node.names]
+    return list(dict.fromkeys(name if name in modules() else module for name in candidates))
+
+
+def module_of_file(file: str) -> str:
+    return f"k8slab/{file}".removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+
+
+@cache
+def modules() -> set[str]:
+    return {module_of_file(file) for file, _ in sources()}
+
+
+@cache
+def all_imports() -> list[Import]:
+    return [found for file, tree in sources() for found in imports(file, tree)]
