@@ -55,5 +55,5 @@ def _within(value: float, minimum: int | None, maximum: int | None) -> bool:
 
 def _describe_bounds(minimum: int | None, maximum: int | None) -> str:
     if maximum is None:
-        return "" if minimum is None else f", {minimum:,} or more"
-    return f", {maximum:,} or less" if minimum is None else f" from {minimum:,} to {maximum:,}"
+        return "" if minimum is None else f", {minimum} or more"
+    return f", {maximum} or less" if minimum is None else f" from {minimum} to {maximum}"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
@@ -31,6 +32,9 @@ from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
 from k8slab.validation import check_seed
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names
 
 
 @dataclass(frozen=True, eq=False)

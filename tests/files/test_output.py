@@ -45,6 +45,7 @@ for step in range(200):
     folder = shutil.copytree(f"{sys.argv[1]}/old", f"{sys.argv[1]}/{step}")
     if not os.fork():
         try:
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs inherit SIG_IGN
             write(folder, step)
             os._exit(0)
         finally:

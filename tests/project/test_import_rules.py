@@ -229,7 +229,7 @@ def test_the_public_names():
 
 
 def test_what_readme_names_by_attribute_is_there_at_once():
-    names = "k8slab.infrastructure.LocalNetwork, k8slab.analysis.frames.FRAMES, k8slab.analysis.fgd.gpu.gpu_curves"
+    names = "k8slab.infrastructure.LocalNetwork, k8slab.analysis.frames.FRAMES, k8slab.analysis.gpu.gpu_curves"
     assert python(f"import k8slab; print(len(({names})))") == "3"
 
 

@@ -21,8 +21,8 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins import GpuDevices
 
 if TYPE_CHECKING:
+    from k8slab.analysis.scheduling.replay import Retrace
     from k8slab.experiments.scheduling.placement import Placement
-    from k8slab.experiments.scheduling.replay import Retrace
     from k8slab.policies.devices import DeviceTable
 
 _MEANING: Final = {
@@ -164,7 +164,7 @@ def _shape_text(cpu: int, milli: int, gpus: int, models: str) -> str:
 
 def _retrace(placement: Placement) -> Retrace:
     """The placement from before its first pod on, with devices whatever its policy."""
-    from k8slab.experiments.scheduling.replay import Retrace
+    from k8slab.analysis.scheduling.replay import Retrace
 
     own = next((item for item in placement.policy.filters if isinstance(item, GpuDevices)), GpuDevices())
     snapshot = placement.snapshot(0, replace(placement.policy, filters=(own,), scores=()))

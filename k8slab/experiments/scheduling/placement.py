@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.analysis.scheduling.replay import Retrace
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -20,7 +21,6 @@ from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.orders import order_nodes
-from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes

@@ -155,7 +155,7 @@ def test_what_raises_has_failed_and_the_others_go_on(tmp_path: Path) -> None:
     ((case, difference),) = result.differences()
     assert case == "broken"
     assert difference.got.startswith("TypeError: ")
-    assert re.search(r"\(test_conform.py:\d+\)$", difference.got)
+    assert re.search(r"\(test_kube_scheduler.py:\d+\)$", difference.got)
 
 
 def test_files_in_all_their_spellings(tmp_path: Path) -> None:

@@ -138,7 +138,7 @@ def test_control_c_says_how_to_go_on(folder, tmp_path, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched:
-        patched.setattr(reproduce, "wait", interrupted)
+        patched.setattr("k8slab.experiments.threads.wait", interrupted)
         with pytest.raises(Interrupted, match=r"interrupted after \d+ of 12 runs; the same command goes on"):
             small(folder, tmp_path / "out")
     assert len(small(folder, tmp_path / "out").results) == 12

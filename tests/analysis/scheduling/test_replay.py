@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab import Cluster, Workload
+from k8slab.analysis.scheduling.replay import Retrace
 from k8slab.experiments.scheduling.placement import Placement
-from k8slab.experiments.scheduling.replay import Retrace
 from k8slab.policies import gpu_policy_names, policy
 from tests.support.departures import departures
 from tests.support.gpu_cases import CASES
