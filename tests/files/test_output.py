@@ -24,7 +24,7 @@ NEW = {"a.csv": b"new a", "figures/b.svg": b"new b", "added.csv": b"new", "notes
 
 # Copies the folder "old" to "0", "1", ... In copy N, a writer receives the signal before its Nth file operation.
 SIGNALED_WRITERS = """
-import itertools, os, shutil, sys
+import itertools, os, shutil, signal, sys
 from filelock import FileLock
 from k8slab.files.output import OutputFolder
 
