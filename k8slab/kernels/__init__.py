@@ -1,6 +1,6 @@
-"""Pure functions over arrays, compiled by numba. The caller provides the input and output arrays.
+"""Pure functions over arrays, compiled by Numba. The caller provides the input and output arrays.
 
-numba is imported only when a kernel is first needed. Most callers import a kernel inside the calling function. Code
+Numba is imported only when a kernel is first needed. Most callers import a kernel inside the calling function. Code
 that runs at every simulation step uses the lazy attributes below instead, as in `kernels.timers.put(...)`, because an
 import statement takes longer than such a kernel.
 """

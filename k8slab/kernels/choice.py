@@ -1,4 +1,4 @@
-"""Which of the best nodes is taken: the lowest row, or one that a pod's own number picks."""
+"""Tie-breaking among the highest-scoring nodes: the lowest row, or a random row keyed by the pod."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from k8slab.kernels._numba.jit import kernel
 
 @kernel
 def mix(x):
-    """splitmix64's finaliser (Steele, Lea, Flood, OOPSLA 2014): a bijection that scatters bits."""
+    """Apply the splitmix64 finalizer, a bit-mixing bijection (Steele, Lea and Flood, OOPSLA 2014)."""
     x ^= x >> np.uint64(30)
     x *= np.uint64(0xBF58476D1CE4E5B9)
     x ^= x >> np.uint64(27)
@@ -20,9 +20,9 @@ def mix(x):
 
 @kernel
 def draw01(seed, pod_row):
-    """A number in [0, 1) that depends on the seed and the pod alone, not on what came before.
+    """Return a random number in [0, 1) that depends only on the seed and the pod.
 
-    So two policies under one seed draw the same for the same pod.
+    Earlier draws have no effect, so two policies with the same seed draw the same number for the same pod.
     """
     golden = np.uint64(0x9E3779B97F4A7C15)
     x = mix(mix(np.uint64(seed) + golden) + golden * (np.uint64(pod_row) + np.uint64(1)))
@@ -31,7 +31,7 @@ def draw01(seed, pod_row):
 
 @kernel
 def select_lowest(score, feasible):
-    """The lowest row of the highest score among the feasible, -1 if none is. score : float64[N]."""
+    """Return the lowest feasible row with the highest score, or -1 if there is none. score : float64[N]"""
     best = -np.inf
     row = -1
     for i in range(score.shape[0]):
@@ -43,7 +43,7 @@ def select_lowest(score, feasible):
 
 @kernel
 def select_random(score, feasible, seed, pod_row):
-    """One of the feasible rows of the highest score, each as likely as the others; -1 if none is."""
+    """Return a uniformly random feasible row with the highest score, or -1 if there is none."""
     best = -np.inf
     ties = 0
     for i in range(score.shape[0]):

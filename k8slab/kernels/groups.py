@@ -1,4 +1,4 @@
-"""Rows of equal numbers are one group: pods of one class, nodes in one state."""
+"""Grouping of equal rows, such as pods of one class or nodes in one state."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from k8slab.kernels.choice import mix
 
 @kernel
 def group_rows(rows, group, first):
-    """Number equal rows alike, in order of first appearance; gives how many differ.
+    """Number the distinct rows in order of first appearance, and return their count.
 
     rows  : int64[P, K]
-    group : int32[P]  filled with each row's number
-    first : int64[P]  first[g] filled with the first row of group g
+    group : int32[P]  output: the group of each row
+    first : int64[P]  output: first[g] is the first row of group g
 
-    A hash table with open addressing, at most half full: one pass, where sorting
-    a million rows takes a second.
+    Uses an open-addressing hash table that is at most half full. This takes one pass, whereas sorting a million rows
+    takes a second.
     """
     slots = 16
     while slots < 2 * rows.shape[0]:
         slots *= 2
-    # A table as large as the pods' number misses the cache at each look; few groups need few slots.
+    # Start small: a table sized for all rows misses the CPU cache on every lookup, and there are usually few groups.
     slots = min(slots, 1 << 14)
     table = np.full(slots, -1, np.int32)
     count = 0

@@ -1,4 +1,4 @@
-"""Who uses how much: sums of requests, their means over time, quantiles, stranding, spread."""
+"""Utilization metrics: sums of requests, time averages, quantiles, stranded capacity and imbalance."""
 
 from __future__ import annotations
 
@@ -22,19 +22,18 @@ def usage(
     by_zone: Array,
     by_namespace: Array,
 ) -> None:
-    """What pods request on each node, in each zone and in each namespace, in one pass. Fills the last three.
+    """Sum pod requests by node, zone and namespace in one pass.
 
-    requests     : int64[P, R]   R >= 3: cpu, memory and pods are always there
-    node_row     : int32[P]      -1 unplaced: counts nowhere
-    namespace    : int32[P]      code, -1 none: counts in no namespace
-    zone         : int32[N]      code, -1 none: counts in no zone
-    by_node      : int64[R, N]
-    by_zone      : int64[R, Z]
-    by_namespace : int64[R, K]
+    requests     : int64[P, R]  R >= 3: cpu, memory and pods are always present
+    node_row     : int32[P]     -1 for an unplaced pod, which is not counted
+    namespace    : int32[P]     code, or -1 for no namespace
+    zone         : int32[N]     code, or -1 for no zone
+    by_node      : int64[R, N]  output
+    by_zone      : int64[R, Z]  output
+    by_namespace : int64[R, K]  output
     """
-    # A pod's requests lie together, so its sums do too: one cache line a pod, not R.
-    # The first three are written out: a loop of unknown length over them takes 8.6 ms for a
-    # million pods on 100,000 nodes, this 5.4.
+    # The sums are laid out like the requests, so each pod touches one cache line instead of R. Unrolling the first
+    # three resources cuts the time for a million pods on 100,000 nodes from 8.6 ms to 5.4 ms.
     nodes = np.zeros((by_node.shape[1], by_node.shape[0]), dtype=np.int64)
     namespaces = np.zeros((by_namespace.shape[1], by_namespace.shape[0]), dtype=np.int64)
     for p in range(requests.shape[0]):
@@ -65,11 +64,11 @@ def usage(
 
 @kernel
 def sum_by_code(amounts: Array, code: Array, sums: Array) -> None:
-    """Sums of columns by a code: nodes by zone or label. Fills `sums`.
+    """Sum columns by category code, for example nodes by zone or label.
 
     amounts : int64[R, N]
-    code    : int32[N]      -1 counts nowhere
-    sums    : int64[R, G]
+    code    : int32[N]     -1 skips the column
+    sums    : int64[R, G]  output
     """
     sums[:] = 0
     for r in range(amounts.shape[0]):
@@ -87,18 +86,17 @@ def window_means(
     edges_ns: Array,
     means: Array,
 ) -> None:
-    """What pods that come and go request on average in each window of time, by a code. Fills `means`.
+    """Compute the time-averaged requests of pods in each time window, by category code.
 
     requests : int64[P, R]
-    code     : int32[P]          node, zone, namespace, or 0 for all; -1 counts nowhere
+    code     : int32[P]          node, zone, namespace, or 0 for a total; -1 skips the pod
     start_ns : int64[P]
-    end_ns   : int64[P]          the first instant at which the pod is gone
-    edges_ns : int64[W + 1]      rising; window w is [edges_ns[w], edges_ns[w + 1])
-    means    : float64[G, W, R]  integral over the window of what is requested, by its length
+    end_ns   : int64[P]          exclusive
+    edges_ns : int64[W + 1]      ascending; window w is [edges_ns[w], edges_ns[w + 1])
+    means    : float64[G, W, R]  output: the integral of requests over the window, divided by its length
 
-    A pod's whole windows are kept as exact integers, by their first and last: so a pod costs
-    two binary searches however many windows it spans. Pieces of windows are float64, exact
-    while request * nanoseconds stay below 2**53.
+    Windows that a pod covers fully go into an integer difference array, so a pod costs two binary searches however many
+    windows it spans. Partial windows use float64, which is exact while request * nanoseconds < 2**53.
     """
     windows = means.shape[1]
     steps = np.zeros((means.shape[0], windows + 1, means.shape[2]), dtype=np.int64)
@@ -129,10 +127,10 @@ def window_means(
 
 @kernel
 def utilization(requested: Array, allocatable: Array, percent: Array) -> None:
-    """100 * requested / allocatable, NaN where nothing is allocatable. Fills `percent`.
+    """Compute 100 * requested / allocatable, or NaN where nothing is allocatable.
 
     requested, allocatable : int64[R, N]
-    percent                : float64[R, N]  may exceed 100: observed clusters can be overfull
+    percent                : float64[R, N]  output; may exceed 100, because observed clusters can be overcommitted
     """
     for r in range(requested.shape[0]):
         for i in range(requested.shape[1]):
@@ -142,11 +140,11 @@ def utilization(requested: Array, allocatable: Array, percent: Array) -> None:
 
 @kernel
 def dominant_and_spread(percent: Array, dominant: Array, spread: Array) -> None:
-    """Each node's highest utilization, and the highest less the lowest. Fills both.
+    """Compute each node's highest utilization, and the range between its highest and lowest.
 
-    percent  : float64[R, N]  as `utilization` gives it; NaN is left out
-    dominant : float64[N]     NaN where a node has none of the resources
-    spread   : float64[N]     0: all resources are used alike; NaN as before
+    percent  : float64[R, N]  from `utilization`; NaN is ignored
+    dominant : float64[N]     output; NaN if the node has none of the resources
+    spread   : float64[N]     output; 0 if all resources are equally used; NaN where `dominant` is
     """
     dominant[:] = np.nan
     spread[:] = np.nan
@@ -161,13 +159,13 @@ def dominant_and_spread(percent: Array, dominant: Array, spread: Array) -> None:
 
 @kernel
 def quantiles(values: Array, at_percent: Array, found: Array) -> None:
-    """Nearest-rank quantiles: the smallest value that this share of the values is at or below. Fills `found`.
+    """Compute nearest-rank quantiles: the smallest value with the given share of values at or below it.
 
-    values     : float64[N]  NaN is left out
-    at_percent : float64[Q]  0..100; 0 is the smallest value
-    found      : float64[Q]  NaN if there are no values
+    values     : float64[N]  NaN is ignored
+    at_percent : float64[Q]  0..100; 0 selects the minimum
+    result     : float64[Q]  output; NaN if there are no values
 
-    Every answer is some node's own value. Whole percents are exact.
+    There is no interpolation. Integer percentages are exact.
     """
     kept = np.sort(values[~np.isnan(values)])
     for q in range(at_percent.shape[0]):
@@ -177,10 +175,10 @@ def quantiles(values: Array, at_percent: Array, found: Array) -> None:
 
 @kernel
 def multiply_divide(a: np.int64, b: np.int64, c: np.int64) -> np.int64:
-    """floor(a * b / c) where a * b need not fit in 63 bits; at least 2**62 where the result does not.
+    """Return floor(a * b / c) even if a * b overflows 63 bits; at least 2**62 if the result is too large.
 
-    a, b >= 0; b, c < 2**62, c > 0. Bytes times bytes is too much for int64 (and float64 would round):
-    then it is long division, a bit at a time.
+    Requires a, b >= 0, b < 2**62 and 0 < c < 2**62. A product of two byte counts overflows int64 and would round in
+    float64, so such cases use bitwise long division.
     """
     limit = np.int64(1) << 62
     if b == 0 or a <= limit // b:
@@ -201,19 +199,18 @@ def multiply_divide(a: np.int64, b: np.int64, c: np.int64) -> np.int64:
 
 @kernel
 def stranded(requested: Array, allocatable: Array, demand: Array, amount: Array) -> None:
-    """What is free on each node but unusable for want of another resource. Fills `amount`.
+    """Compute the capacity on each node that is free but unusable because another resource is short.
 
-    requested, allocatable, amount : int64[R, N]
-    demand                         : int64[R]  proportions in which pods ask; below 2**62
+    requested, allocatable : int64[R, N]
+    demand                 : int64[R]     the proportions in which pods request resources; below 2**62
+    amount                 : int64[R, N]  output
 
-    With free_r = max(allocatable_r - requested_r, 0), a node can take `demand` as often as
-    its scarcest resource allows, which uses of r
+    Let free_r = max(allocatable_r - requested_r, 0). The scarcest resource limits how much of `demand` fits, so
 
         usable_r = floor(min over s with demand_s > 0 of free_s * demand_r / demand_s)
 
-    and strands the rest: amount_r = free_r - usable_r. Pods are a fluid here: what is left
-    because pods are lumps is not stranded, and only the proportions of `demand` matter. What
-    nobody asks for (demand_r = 0) is not stranded either. Exact integers.
+    and amount_r = free_r - usable_r. Demand is treated as infinitely divisible: only its proportions matter, and
+    capacity lost to pod granularity is not stranded. Neither is a resource with demand_r = 0. The arithmetic is exact.
     """
     amount[:] = 0
     for r in range(requested.shape[0]):

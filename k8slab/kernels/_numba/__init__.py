@@ -1,1 +1,1 @@
-"""Compilation and caching of kernels. This package holds the code that depends on numba internals."""
+"""Compilation and caching of kernels. This package holds the code that depends on Numba internals."""

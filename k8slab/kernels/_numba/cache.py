@@ -1,6 +1,6 @@
 """On-disk cache of compiled kernels, in which any fault costs only a recompile.
 
-numba writes its index before the data file and reuses data file names. After a failed write, or a race between two
+Numba writes its index before the data file and reuses data file names. After a failed write, or a race between two
 processes, the index can point to machine code for an older source or another signature. Here each data file records
 what it was compiled for and carries a checksum. An entry that fails either check is a cache miss.
 """
@@ -29,7 +29,7 @@ def cache_for(function: Callable[..., Any]) -> Any:
 
 
 class _VerifiedFiles(IndexDataCacheFile):
-    """numba's index and data files, with each data file verified when it is loaded."""
+    """Numba's index and data files, with each data file verified when it is loaded."""
 
     def save(self, key: Any, data: Any) -> None:
         payload = self._dump((key, data))
@@ -56,7 +56,7 @@ class _VerifiedFiles(IndexDataCacheFile):
 
 
 class _KernelCache(FunctionCache):
-    """numba's function cache, keyed by all the kernel's source files instead of only the one that defines it."""
+    """Numba's function cache, keyed by all the kernel's source files instead of only the one that defines it."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         super().__init__(function)

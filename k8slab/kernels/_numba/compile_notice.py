@@ -1,4 +1,4 @@
-"""Tells whoever asked that kernels are about to be compiled, which takes seconds; imports nothing heavy."""
+"""Notification that kernels are about to be compiled, which takes seconds. This module has no heavy imports."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ _told = False
 
 
 def listen(listener: Callable[[], None]) -> None:
-    """Call this when the first kernel is found on no disk and has to be compiled; once in a process."""
+    """Register a callback that runs once, at the next kernel that is not in the disk cache."""
     _listeners.append(listener)
 
 
 def forget(listener: Callable[[], None]) -> None:
-    """Don't call this any more."""
+    """Unregister a callback, if it is registered."""
     if listener in _listeners:
         _listeners.remove(listener)
 
 
 def tell() -> None:
-    """A kernel has to be compiled. Where nobody listens, whoever sits before the screen is told, once."""
+    """Report a compilation to the listeners. Without listeners, print a notice once in an interactive session."""
     global _told
     if not (_listeners or _told) and (sys.stderr.isatty() or "ipykernel" in sys.modules):
         print(MESSAGE, file=sys.stderr, flush=True)

@@ -1,13 +1,12 @@
-"""Kernels that call kernels, compiled once instead of once a level.
+"""A Numba dispatcher that optimizes nested kernels once, instead of once per call level.
 
-numba compiles each function as if Python might call it: with wrappers that take its arguments out of
-Python objects, optimised and turned into machine code by itself; then links all that into every function
-that calls it, and optimises it there again. With sixty kernels in ten levels under `place_by_groups`
-that took 60 s where this takes 14. Here a function that is called by another is brought as far as LLVM's
-text, and left to the one that Python calls, which is optimised as a whole.
+Numba compiles every function as if Python might call it: it adds wrappers that unbox the arguments, optimizes the
+function and generates machine code. It then links the result into each caller and optimizes it again. For the sixty
+kernels in ten levels under `place_by_groups`, that takes 60 s, and this dispatcher takes 14 s. Here a callee is
+lowered only to LLVM IR, and the entry point that Python calls is optimized as a whole.
 
-What numba calls internal is used, all of it here and in `_lending`, `_steps` and `_typing`, which this file alone
-uses; `kernels._numba.jit` is its only user.
+This module and its helpers `struct_passing`, `pipeline` and `typing_cache` depend on Numba internals. Only
+`kernels._numba.jit` imports it.
 """
 
 from __future__ import annotations
@@ -29,28 +28,31 @@ from k8slab.kernels._numba.typing_cache import Typing
 
 
 class _Flags(compiler.Flags):
-    """numba's flags, compared by what is set; numba asks for all thirty options 30,000 times for a large kernel."""
+    """Compiler flags that compare only the options that were set.
+
+    Numba's own comparison reads all thirty options, and runs 30,000 times for a large kernel.
+    """
 
     __slots__ = ()
     _one = hash(compiler.Flags())
 
     def __hash__(self) -> int:
-        # All flags have one hash, that of the options' names.
+        # Numba hashes only the option names, so all flags have the same hash.
         return self._one
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, compiler.Flags):
             return NotImplemented
-        # What neither was told is as it is by default in both.
+        # An option that neither side has set has its default value in both.
         told = self._values.keys() | other._values.keys()
         return self._values == other._values or all(getattr(self, name) == getattr(other, name) for name in told)
 
 
 class _Library(JITCodeLibrary):
-    """Code to be linked into that of a caller: not optimised as a whole, and no machine code."""
+    """A code library that is only linked into callers, so it skips module optimization and code generation."""
 
     def _optimize_final_module(self) -> None:
-        """The caller does."""
+        """Leave optimization to the caller."""
 
     def _finalize_final_module(self) -> None:
         self._finalize_dynamic_globals()
@@ -59,7 +61,7 @@ class _Library(JITCodeLibrary):
 
 @contextmanager
 def _keeping_garbage() -> Iterator[None]:
-    """Python looks for garbage again and again as numba makes a million objects: a tenth of the time, for 50 MB."""
+    """Pause garbage collection, which saves a tenth of the compile time at a cost of 50 MB."""
     looks = gc.isenabled()
     gc.disable()
     try:
@@ -70,7 +72,7 @@ def _keeping_garbage() -> Iterator[None]:
 
 
 class _Compiler(_FunctionCompiler):
-    """Compiles a function for Python; without the wrapper that C would call."""
+    """Compiles a function that Python calls, without the C wrapper."""
 
     def _compile_core(self, args: Any, return_type: Any) -> Any:
         with _keeping_garbage():
@@ -88,7 +90,7 @@ class _Compiler(_FunctionCompiler):
             args=args, return_type=return_type, flags=flags, locals=self.locals,
             library=make_library(), pipeline_class=self.pipeline_class,
         )  # fmt: skip
-        # What was lent may be something else by the time that it is looked at: it is given back as a copy.
+        # A reference can dangle after the function returns, so recompile to return the tuple by value.
         given_back = owned(result.signature.return_type)
         if given_back == result.signature.return_type:
             return result
@@ -96,7 +98,7 @@ class _Compiler(_FunctionCompiler):
 
 
 class _CalledCompiler(_Compiler):
-    """Compiles a function for other compiled functions alone."""
+    """Compiles a function that only other compiled functions call."""
 
     def _compile_core(self, args: Any, return_type: Any) -> Any:
         flags = self._flags()
@@ -110,26 +112,26 @@ class _CalledCompiler(_Compiler):
             return libraries[-1]
 
         result = self._compile(args, return_type, flags, library)
-        # What callers find it by; numba's own is the function for Python, which isn't there.
+        # Callers look the function up by this key. Numba would use the Python wrapper, which does not exist here.
         entry = object()
         context.insert_user_function(entry, result.fndesc, [result.library or libraries[-1]])
         return result._replace(entry_point=entry)
 
 
 class _Called(CPUDispatcher):
-    """A kernel as other kernels see it."""
+    """The dispatcher for calls from other kernels."""
 
     def __init__(self, function: Any, options: dict[str, Any]) -> None:
         super().__init__(function, targetoptions=options)
         self._compiler = _CalledCompiler(function, self.targetdescr, options, {}, Pipeline)
 
     def add_overload(self, cres: Any) -> None:
-        """Only kernels call it, so there is nothing to tell Python's side."""
+        """Record an overload without registering it for calls from Python."""
         self.overloads[tuple(cres.signature.args)] = cres
 
 
 class Kernel(CPUDispatcher):
-    """A kernel as Python sees it, which hands other kernels to `_Called`."""
+    """The dispatcher for calls from Python. It delegates calls from other kernels to `_CalleeDispatcher`."""
 
     def __init__(self, function: Any, options: dict[str, Any]) -> None:
         super().__init__(function, targetoptions={**options, "nopython": True})
@@ -138,10 +140,10 @@ class Kernel(CPUDispatcher):
         self._called = _Called(function, options)
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
-        """How a kernel types its call: a number written out is no type of its own, to be compiled for once more."""
+        """Type a call from another kernel, dropping literal types so that constants do not cause recompilation."""
         plain = {name: lent(unliteral(value)) for name, value in dict(kws).items()}
         return self._called.get_call_template(tuple(lent(unliteral(value)) for value in args), plain)
 
     def get_overload(self, sig: Any) -> Any:
-        """What a kernel's call is compiled to."""
+        """Return the compiled function for a call from another kernel."""
         return self._called.get_overload(sig)

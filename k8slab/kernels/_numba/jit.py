@@ -1,4 +1,4 @@
-"""The only place where numba is configured, and where compiled code is kept on disk."""
+"""Kernel decorators. This is the only module that configures Numba and its disk cache."""
 
 from __future__ import annotations
 
@@ -9,33 +9,33 @@ from numba import njit, version_info
 
 _COUNTS: Final = "_nrt"
 _INLINED: Final = "forceinline"
-# `_calling` is made of what numba calls internal. A numba that it wasn't tried with compiles its own, slower way.
+# The `dispatcher` module depends on Numba internals. Untested versions use Numba's standard, slower compilation.
 _TRIED: Final = ((0, 68),)
 
 
 def kernel(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Compile a function over arrays: cached on disk, numpy's division, the GIL released.
+    """Compile a function over arrays, with disk caching, NumPy division semantics and the GIL released.
 
-    Kernels may call those of other files: the cache knows all of them.
+    A kernel may call kernels in other files: the cache key covers all of them.
     """
     return _cached(function, counts=True)
 
 
 def borrowing_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
-    """A kernel that makes no array and keeps none: compiled without reference counts.
+    """Compile a kernel without reference counting. It must not allocate or retain arrays.
 
-    For kernels that hand NamedTuples of many arrays to one another: each hand-over would count
-    every array up and down, which made placing pods by FGD 2.7 times slower. The option is numba's
-    own but not public; a numba without it compiles the same kernel with the counts.
+    Use this for kernels that pass NamedTuples of many arrays to each other. Each call would otherwise increment and
+    decrement the count of every array, which makes FGD placement 2.7 times slower. The Numba option is private. If it
+    is missing, the kernel is compiled with reference counting.
     """
     return _cached(function, counts=False)
 
 
 def inlined_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
-    """A borrowing kernel whose code is put into that of each kernel that calls it.
+    """Compile a kernel without reference counting, and inline it into its callers.
 
-    For small ones, called for every pod and level, that take NamedTuples of arrays: each call would copy seventy
-    numbers for ten arrays, which took a third of the time of placing a pod.
+    Use this for small kernels that take NamedTuples of arrays and run for every pod and tree level. A call copies
+    seventy words for ten arrays, which adds up to a third of the time to place a pod.
     """
     return _cached(function, counts=False, inlined=True)
 
@@ -47,7 +47,7 @@ def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False
 
         from k8slab.kernels._numba.cache import cache_for
     except ImportError:
-        # A numba that has moved these internals still compiles the kernel, once per process.
+        # A Numba that has moved these internals still compiles the kernel, once per process.
         compiled = njit(**options)(function)
     else:
         # Always set explicitly: otherwise a kernel inherits these options from its caller.

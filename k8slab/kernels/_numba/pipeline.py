@@ -1,4 +1,4 @@
-"""The steps in which numba compiles a kernel, less those that do nothing for it, and lending."""
+"""Numba's compiler pipeline, changed to skip passes that have no effect and to pass NamedTuples by reference."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from k8slab.kernels._numba.struct_passing import Borrowing, LoweringOfLent
 
 @register_pass(mutates_CFG=True, analysis_only=False)
 class _Closures(InlineClosureLikes):
-    """numba's own, which takes its time also where there is none."""
+    """Numba's closure inlining, which is slow even for a function without closures."""
 
     _name = "closures"
 
     def run_pass(self, state: Any) -> bool:
-        """Whether there was one."""
+        """Run the pass only if the function defines a closure."""
         blocks = state.func_ir.blocks.values()
         if any(each.op == "make_function" for block in blocks for each in block.find_exprs()):
             return bool(super().run_pass(state))
@@ -29,12 +29,12 @@ class _Closures(InlineClosureLikes):
 
 @register_pass(mutates_CFG=True, analysis_only=False)
 class _ArrayExpressions(NopythonRewrites):
-    """numba's own, which takes its time also where all is done number by number."""
+    """Numba's array expression rewrites, which are slow even for purely scalar code."""
 
     _name = "array_expressions"
 
     def run_pass(self, state: Any) -> bool:
-        """Whether something makes an array."""
+        """Run the pass only if some call returns an array."""
         made = (each.return_type for each in state.calltypes.values() if each is not None)
         return any(isinstance(kind, types.Array) for kind in made) and bool(super().run_pass(state))
 
@@ -43,10 +43,10 @@ _OURS = {InlineClosureLikes: _Closures, NopythonRewrites: _ArrayExpressions, Nat
 
 
 class Pipeline(CompilerBase):
-    """One pipeline."""
+    """The compiler pipeline for kernels."""
 
     def define_pipelines(self) -> list[Any]:
-        """numba's, with ours in their places."""
+        """Return Numba's nopython pipeline with the replacement passes."""
         steps = DefaultPassBuilder.define_nopython_pipeline(self.state)
         steps.passes = [(_OURS.get(step, step), told) for step, told in steps.passes]
         steps.add_pass_after(Borrowing, IRProcessing)

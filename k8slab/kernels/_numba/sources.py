@@ -1,7 +1,7 @@
 """Find and hash the source files that a kernel's machine code depends on.
 
 Compiled code contains the kernels that it calls, so a cache entry is valid only while every imported kernel module
-is unchanged. Kernels import only NumPy, numba and other kernels, so no other file of the package matters.
+is unchanged. Kernels import only NumPy, Numba and other kernels, so no other file of the package matters.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _IMPORT: Final = re.compile(r"^[ \t]*(?:from\s+([\w.]+)\s+)?import\s+(\([^)]*\)|
 
 @cache
 def source_hash(file: Path) -> str:
-    """Hash a kernel module, the kernel modules that it imports, and the compiler set-up."""
+    """Hash a kernel module, the kernel modules that it imports, and the compiler setup."""
     texts = (b"%s\0%s" % (path.name.encode(), path.read_bytes()) for path in sorted(dependencies(file)))
     return hashlib.sha256(b"\0".join(texts)).hexdigest()
 

@@ -1,10 +1,10 @@
-"""NamedTuples that kernels hand to kernels by their address, as C hands over a struct.
+"""Passing NamedTuples between kernels by reference, like a pointer to a C struct.
 
-numba hands a NamedTuple over as the numbers that it consists of, seven or more for each array: a kernel
-that is given forest, marks and relations has three hundred arguments, each of its calls copies them, and to
-compile that takes most of the time. Lent, each of these is one argument, and what a kernel asks of it is read.
+Numba flattens a NamedTuple into its scalars, seven or more per array. A kernel that takes three large tuples then has
+three hundred arguments, every call copies them, and compiling those calls dominates the compile time. By reference,
+each tuple is one argument, and the kernel loads only the fields that it uses.
 
-The lender doesn't change what it lent, and nothing else is there: LLVM is told so, and keeps what it read.
+The caller never changes or aliases the referenced memory. LLVM is informed of this, so it can reuse loaded values.
 """
 
 from __future__ import annotations
@@ -36,31 +36,31 @@ _WORD_BYTES = 8
 
 
 class Lent(types.Type):
-    """A NamedTuple by its address."""
+    """The Numba type of a reference to a NamedTuple."""
 
     def __init__(self, whole: Any) -> None:
         self.whole = whole
-        # Short, as it is part of the name of each function that is given one.
+        # Keep the name short: it is part of the mangled name of every function that takes this type.
         digest = hashlib.sha256(str(whole).encode()).hexdigest()[:12]
-        super().__init__(f"Lent{whole.instance_class.__name__}{digest}")
+        super().__init__(f"Ref{whole.instance_class.__name__}{digest}")
 
     @property
     def key(self) -> Any:
-        """What it is told apart by."""
+        """The value that Numba uses to compare and hash this type."""
         return self.whole
 
     def can_convert_to(self, typing: Any, other: Any) -> Conversion | None:
-        """Into what it was before it was lent, by a copy."""
+        """Allow conversion to the referenced tuple type, by copying."""
         return Conversion.safe if other == self.whole else None
 
 
 def lent(kind: Any) -> Any:
-    """The type by which a kernel hands over what has this type."""
+    """Return the type that kernels use to pass a value of this type to each other."""
     return Lent(kind) if isinstance(kind, types.BaseNamedTuple) else kind
 
 
 def owned(kind: Any) -> Any:
-    """The type of the same as it was before it was lent."""
+    """Return the type with every reference replaced by the tuple type that it refers to."""
     if isinstance(kind, Lent):
         return kind.whole
     if isinstance(kind, types.BaseTuple) and not isinstance(kind, types.BaseNamedTuple):
@@ -74,12 +74,12 @@ class _Address(models.PrimitiveModel):
         super().__init__(manager, kind, _BYTE.as_pointer())
 
 
-# -- where its parts are ------------------------------------------------------------------
+# -- Memory layout ------------------------------------------------------------------------
 
 
 @cache
 def _places(context: Any, whole: Any) -> tuple[list[int], int]:
-    """Each part's first byte, and the bytes of all."""
+    """Return the byte offset of each field, and the total size in bytes."""
     places, size = [], 0
     for part in whole:
         places.append(size)
@@ -116,7 +116,7 @@ def _read(context: Any, builder: Any, part: Any, address: Any) -> Any:
     return builder.load(builder.bitcast(address, context.get_value_type(part).as_pointer()))
 
 
-# -- what kernels do with it ----------------------------------------------------------------
+# -- Casts and field access -----------------------------------------------------------------
 
 
 @lower_cast(types.BaseNamedTuple, Lent)
@@ -138,7 +138,7 @@ class _Parts(AttributeTemplate):
     key = Lent
 
     def generic_resolve(self, given: Lent, name: str) -> Any:
-        """A part's type."""
+        """Return the type of a field."""
         fields = given.whole.fields
         return lent(given.whole[fields.index(name)]) if name in fields else None
 
@@ -154,7 +154,7 @@ def _part(context: Any, builder: Any, given: Any, address: Any, name: str) -> An
 
 @intrinsic
 def _borrow(typing: Any, whole: Any) -> Any:
-    """What Python gives a kernel, as kernels take it."""
+    """Convert a NamedTuple that came from Python to a reference."""
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         return context.cast(builder, given[0], whole, Lent(whole))
@@ -162,20 +162,20 @@ def _borrow(typing: Any, whole: Any) -> Any:
     return Lent(whole)(whole), generate
 
 
-# -- how a kernel is compiled with it ---------------------------------------------------------
+# -- Compiler passes --------------------------------------------------------------------------
 
 
 @register_pass(mutates_CFG=True, analysis_only=False)
 class Borrowing(FunctionPass):
-    """Lends a kernel what Python gives it, once, at its beginning."""
+    """A pass that converts NamedTuple arguments to references once, on entry to the kernel."""
 
-    _name = "borrowing"
+    _name = "reference_arguments"
 
     def __init__(self) -> None:
         super().__init__()
 
     def run_pass(self, state: Any) -> bool:
-        """Whether there was something to lend."""
+        """Return whether any argument was converted."""
         block, body, lends = state.func_ir.blocks[min(state.func_ir.blocks)], [], False
         for statement in block.body:
             body.append(statement)
@@ -190,7 +190,7 @@ class Borrowing(FunctionPass):
     @staticmethod
     def _lend(given: Any) -> list[Any]:
         target, scope, loc = given.target, given.target.scope, given.loc
-        given.target = scope.redefine(f"{target.name}.given", loc)
+        given.target = scope.redefine(f"{target.name}.by_value", loc)
         borrow = scope.redefine("$borrow", loc)
         call = ir.Expr.call(borrow, [given.target], (), loc)
         return [ir.Assign(ir.Global("_borrow", _borrow, loc), borrow, loc), ir.Assign(call, target, loc)]
@@ -198,7 +198,7 @@ class Borrowing(FunctionPass):
 
 class _Lowering(Lower):
     def setup_function(self, fndesc: Any) -> None:
-        """Tell LLVM of what is lent that nothing else refers to it or changes it."""
+        """Mark reference arguments as not aliased, not captured and dereferenceable."""
         super().setup_function(fndesc)
         kinds = {f"arg.{name}": kind for name, kind in zip(fndesc.args, fndesc.argtypes, strict=True)}
         for argument in self.call_conv.get_arguments(self.function):
@@ -209,14 +209,13 @@ class _Lowering(Lower):
                 argument.attributes.dereferenceable = _places(self.context, kind.whole)[1]
 
 
-# Nothing looks at numba's own code after that, so what hangs on it needn't be found out again.
+# No later pass reads the Numba IR, so its control flow analysis does not need to be recomputed.
 @register_pass(mutates_CFG=False, analysis_only=False)
 class LoweringOfLent(NativeLowering):
-    """To LLVM's text."""
+    """Lowering to LLVM IR, with attributes on reference arguments."""
 
     _name = "native_lowering"
 
     @property
     def lowering_class(self) -> Any:
-        """As it says."""
         return _Lowering

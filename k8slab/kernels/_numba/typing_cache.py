@@ -1,6 +1,6 @@
-"""What operators and numpy's functions give for which types, found out once.
+"""Memoized type resolution for operators and NumPy functions.
 
-numba asks each of an operator's dozens of definitions again wherever the operator stands.
+Without it, Numba tries each of an operator's dozens of overloads at every use of the operator.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from numba.core.typing.context import Context
 
 
 class Typing(Context):
-    """numba's own context, with a memory."""
+    """A Numba typing context that caches resolved calls."""
 
     def __init__(self, context: Context) -> None:
-        # One and the same: what is registered in either is in both.
+        # Share all state, so that a registration in either context applies to both.
         self.__dict__ = context.__dict__
         self.__dict__.setdefault("known_calls", {})
 
@@ -25,13 +25,13 @@ class Typing(Context):
         if kws or not isinstance(func, types.Function):
             return super()._resolve_user_function_type(func, args, kws, literals)
         plain = tuple(unliteral(each) for each in args)
-        # Of numbers it is all one whether they are written out.
+        # For scalar arguments, literal types do not change the result.
         args = plain if all(isinstance(each, types.Number | types.Boolean) for each in plain) else args
         key = (func, args, ConfigStack.top_or_none())
         if key not in self.known_calls:
             found = super()._resolve_user_function_type(func, args, kws, literals)
             self.known_calls[key] = (found, func.get_impl_key(found))
         found, implementation = self.known_calls[key]
-        # Under other flags it may have been another.
+        # A resolution under other flags may have stored another implementation.
         func._impl_keys[found.args] = implementation  # type: ignore[attr-defined]
         return found

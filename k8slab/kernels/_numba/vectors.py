@@ -1,4 +1,4 @@
-"""Writing a kernel's innermost step in LLVM's vectors, where LLVM itself finds no SIMD in a loop."""
+"""Helpers for writing inner loops as LLVM vector code, where LLVM does not vectorize automatically."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ INT32, FLOAT64 = ir.IntType(32), ir.DoubleType()
 
 
 class Vector:
-    """Numbers side by side, int32 or float64, and what can be done to all of them at once.
+    """An LLVM vector of int32 or float64 values, with elementwise operations.
 
-    The other of two may be a Vector, a Python number or one number of LLVM's.
+    The second operand may be a Vector, a Python number or an LLVM scalar.
     """
 
     def __init__(self, builder: Any, value: Any) -> None:
@@ -42,32 +42,32 @@ class Vector:
         return Vector(self.builder, self.builder.ashr(self.value, self._like(bits)))
 
     def at_least(self, other: float) -> Vector:
-        """The larger of both."""
+        """Return the elementwise maximum with `other`."""
         least, builder = self._like(other), self.builder
         return Vector(builder, builder.select(builder.fcmp_ordered(">", self.value, least), self.value, least))
 
     def distance(self) -> Vector:
-        """Without the sign."""
+        """Return the absolute values."""
         none, builder = self._like(0), self.builder
         negative = builder.icmp_signed("<", self.value, none)
         return Vector(builder, builder.select(negative, builder.sub(none, self.value), self.value))
 
     def whole(self) -> Vector:
-        """float64 to int32, towards zero."""
+        """Convert float64 to int32, truncating toward zero."""
         return Vector(self.builder, self.builder.fptosi(self.value, ir.VectorType(INT32, self._count)))
 
     def negative(self) -> Any:
-        """A bit for each."""
+        """Return a bit mask of the negative elements."""
         bits = self.builder.icmp_signed("<", self.value, self._like(0))
         return self.builder.bitcast(bits, ir.IntType(self._count))
 
     def any_negative(self) -> Any:
-        """One bit for all."""
+        """Return one bit that is set if any element is negative."""
         bits = self.negative()
         return self.builder.icmp_unsigned("!=", bits, ir.Constant(bits.type, 0))
 
     def beside(self, other: Vector) -> Vector:
-        """Both as one, twice as long."""
+        """Concatenate two vectors of equal length."""
         every = ir.Constant(ir.VectorType(INT32, 2 * self._count), list(range(2 * self._count)))
         return Vector(self.builder, self.builder.shuffle_vector(self.value, other.value, every))
 
@@ -89,14 +89,17 @@ class Vector:
 
 
 def splat(builder: Any, number: Any, count: int) -> Vector:
-    """The same number, so many times."""
+    """Broadcast a scalar to a vector of `count` elements."""
     kind = ir.VectorType(number.type, count)
     first = builder.insert_element(ir.Constant(kind, ir.Undefined), number, ir.Constant(INT32, 0))
     return Vector(builder, builder.shuffle_vector(first, first, ir.Constant(ir.VectorType(INT32, count), None)))
 
 
 class Rows:
-    """An array of numba's, [., C], as its rows lie in memory. width : C, where that is known to the compiler"""
+    """Vector access to the rows of a C-contiguous Numba array of shape [., C].
+
+    width : C, if it is known at compile time
+    """
 
     def __init__(self, context: Any, builder: Any, kind: Any, value: Any, width: int | None = None) -> None:
         array = context.make_array(kind)(context, builder, value)
@@ -107,20 +110,20 @@ class Rows:
         self._data = array.data
 
     def place(self, row: Any, c: Any, count: int) -> Any:
-        """Where so many numbers begin."""
+        """Return a pointer to `count` elements that start at (row, c)."""
         at = self.builder.add(self.builder.mul(row, self.width), c)
         kind = ir.VectorType(self.number, count)
         return self.builder.bitcast(self.builder.gep(self._data, [at]), kind.as_pointer())
 
     def one(self, row: Any, c: Any) -> Any:
-        """A single number."""
+        """Load one element."""
         at = self.builder.add(self.builder.mul(row, self.width), c)
         return self.builder.load(self.builder.gep(self._data, [at]))
 
     def load(self, row: Any, c: Any, count: int) -> Vector:
-        """So many numbers of a row."""
+        """Load `count` elements that start at (row, c)."""
         return Vector(self.builder, self.builder.load(self.place(row, c, count), align=1))
 
     def store(self, row: Any, c: Any, new: Any) -> None:
-        """Write numbers into a row."""
+        """Store a vector at (row, c)."""
         self.builder.store(new, self.place(row, c, new.type.count), align=1)

@@ -1,9 +1,11 @@
-"""A node's points for many classes of pods by whole numbers of 32 bits, eight at a time; see `pair` for the scores.
+"""The scores of `fused_score` in 32-bit fixed point, computed with SIMD vectors.
 
-What would be left of a resource stands in parts of 2^-24 percent of what the node has: a difference of two
-numbers, one of the node and one of the class, where nodes are of few sizes. From what is left of both resources
-come the floors of the use, exactly, and of the balance, but where that is so near a whole number that
-kube-scheduler's rounding decides: there it is computed as that does.
+An encoded score is the score plus 1, or 0 if the pod does not fit.
+
+The capacity that would remain is expressed in units of 2^-24 percent of the node's allocatable amount. If there are
+few node sizes, requests are scaled in advance, and the remainder is a single integer subtraction. The remainders of the
+two resources give the allocation score exactly. They also give the balance score, unless it is so close to an integer
+that kube-scheduler's floating-point rounding decides. Such ambiguous scores are recomputed in floating point.
 """
 
 from __future__ import annotations
@@ -25,32 +27,33 @@ from k8slab.kernels.scheduling.lanes import FANOUT, LANES
 _ABREAST = 8
 _PERCENT_BITS = 24
 _ALL = 100.0 * (1 << _PERCENT_BITS)
-# |x - y| in this is the balance in percent: half of how far the fractions are apart.
+# |x - y| shifted by this many bits is the imbalance in percent: half the difference between the two fractions.
 _APART_BITS = 25
 _APART = 1 << _APART_BITS
-# Both are rounded down, and how far they were raised is rounded: nearer to a whole percent than that it is open.
+# x and y are truncated and their bias is rounded, so a balance this close to an integer is ambiguous.
 _NEAR = 4
-# What is left is raised by half a hundredth of a unit, so that a whole percent stays one whatever the rounding.
+# Added to the free amount, so that an exact integer percentage never rounds down.
 _HALF = 0.005
-# So large a node's amounts may be, in their unit: else less than that half would be rounded off.
+# Upper limits on a node's allocatable amount, in resource units. Above them, rounding errors could exceed the bias.
 _LARGEST = 2.0**30
 _LARGEST_USED = 2.0**21
-# And where both numbers of a difference are rounded: the half is two parts then, and they are off by one.
+# The limit with scaled requests, where both operands are rounded: the bias is then two units, and the error is one.
 _LARGEST_KNOWN = 2.0**22
-# 0..100 by weights of the sum W, over W: the product with ceil(2^22 / W), shifted. Exact for W up to 200.
+# A weighted sum of scores 0..100 is divided by the total weight W as (sum * ceil(2^22 / W)) >> 22. This is exact for W
+# up to 200.
 MEAN_BITS = 22
 MOST_WEIGHT = 200
 
 
 class Points(NamedTuple):
-    """What a pair's points hang on beside node and requests.
+    """Precomputed constants for fixed-point scoring. S node sizes.
 
-    share   : int32[2]     each resource's weight in the mean times ceil(2^22 / the sum of both); 0 where that won't do
-    use     : int          the weight of that mean
-    balance : int32[1, C]  the weight of the balance, 0 for a class that asks for neither resource
-    size    : int32[N]     the size of each node, -1 where there is no `asked`
-    asked   : int32[2 * S, C]  what each class asks for of the first and the second resource of a node of each size,
-              in parts of 2^-24 percent; see `parts_asked`
+    mean_factor       : int32[2]     each resource's weight times ceil(2^22 / the sum of both); 0 if that is not exact
+    allocation_weight : int          the weight of the allocation score
+    balance_weight    : int32[1, C]  the weight of the balance score; 0 for a class that requests neither resource
+    size_class        : int32[N]     the index of each node's size; -1 if there are no scaled requests
+    scaled_request    : int32[2 * S, C]  each class's request for the first and second resource, in units of 2^-24
+                        percent of each node size
     """
 
     share: npt.NDArray[np.int32]
@@ -61,20 +64,21 @@ class Points(NamedTuple):
 
 
 def parts_asked(request: npt.NDArray[np.float64], sizes: npt.NDArray[np.float64]) -> npt.NDArray[np.int32] | None:
-    """int32[2 * S, C]: see Points.asked; None where rounding could move a whole percent.
+    """Return `scaled_request`, int32[2 * S, C], or None if rounding could change an integer percentage.
 
-    request : float64[2, C]; sizes : float64[S, 2]  a node's allocatable
+    request : float64[2, C]
+    sizes   : float64[S, 2]  the allocatable amounts of each node size
     """
     if not ((sizes > 0) & (sizes <= _LARGEST_KNOWN)).all():
         return None
     parts = np.rint(request * (_ALL / sizes[:, :, None]))
-    # Who asks for more than a node has is left with less than nothing, however much that is.
+    # Clamping is safe: any request above the node's capacity leaves a negative remainder.
     return np.minimum(parts, 2.0**31 - 1).astype(np.int32).reshape(-1, request.shape[1])
 
 
 @borrowing_kernel
 def are_whole(has, holds, pair, points):
-    """Whether `score_whole` is exact for a node. has, holds : float64[R], a node's allocatable and requested"""
+    """Return whether fixed-point scoring is exact for a node. allocatable, requested : float64[R]"""
     can0, can1 = has[pair.first], has[pair.second]
     most = _LARGEST if pair.least else _LARGEST_USED
     known = (points.share[0] > 0) & (can0 > 0.0) & (can0 < most) & (can1 > 0.0) & (can1 < most)
@@ -83,20 +87,20 @@ def are_whole(has, holds, pair, points):
 
 @borrowing_kernel
 def score_whole(has, holds, request, extra, pair, points, allowed, kind, best, first, size):
-    """Fill a node's row: 1 + the score, 0 for classes that may not be there or ask for more than is left of the two.
+    """Fill a node's tree row with encoded scores. The fit is checked only for the two scored resources.
 
-    request : float64[R, C], C a multiple of 64
-    extra   : a score that depends on the node alone
-    allowed : int32[K, C]
-    best    : unsigned integers [S, 64]  see Tree; the row's strips are those from `first` on, eight apart
-    size    : see Points
+    request    : float64[R, C]  C is a multiple of 64
+    bonus      : a score that depends only on the node
+    allowed    : int32[K, C]    -1 if a class may use nodes of a kind, else 0
+    best       : uint[., 64]    see `tree.ScoreTree`; the row's strips start at `first` and are eight apart
+    size_class : see FixedPointScorer
     """
     can0, can1 = has[pair.first], has[pair.second]
     part0, part1 = _ALL / can0, _ALL / can1
     left0, left1 = can0 - holds[pair.first] + _HALF, can1 - holds[pair.second] + _HALF
     whole0, whole1 = np.int32(np.rint(left0 * part0)), np.int32(np.rint(left1 * part1))
     asked = points.asked
-    # 100 % less what is left is what is left with all bits turned, from this on.
+    # MostAllocated needs 100% minus the remainder, which is computed as its bitwise complement plus an offset.
     turn = np.int32(0 if pair.least else -1)
     top0 = np.int32(0 if pair.least else np.rint(_ALL + 2 * _HALF * part0) + 1)
     top1 = np.int32(0 if pair.least else np.rint(_ALL + 2 * _HALF * part1) + 1)
@@ -121,7 +125,7 @@ def score_whole(has, holds, request, extra, pair, points, allowed, kind, best, f
 
 @borrowing_kernel
 def _score_exactly(has, holds, request, start, is_open, pair, points, bonus, allowed, strip):
-    """As the lanes from `start` on whose bits are set, with the balance as kube-scheduler rounds it."""
+    """Rescore the lanes whose bits are set in `ambiguous`, rounding the balance as kube-scheduler does."""
     can0, can1, weight0, weight1 = has[pair.first], has[pair.second], pair.weight[1], pair.weight[2]
     for lane in range(LANES):
         if not (is_open >> lane) & 1:
@@ -142,9 +146,10 @@ def _score_lanes(
     typing: Any, request: Any, first: Any, second: Any, c: Any, amounts: Any, turned: Any, weights: Any,
     balance: Any, allowed: Any, kind: Any, best: Any, strip: Any,
 ) -> Any:  # fmt: skip
-    """Fill best[strip] for the classes from c on; gives a bit for each whose balance is open. See `score_whole`.
+    """Fill best[strip] for 64 classes from `c` on, and return a bit mask of the ambiguous ones.
 
-    request, amounts : what classes ask for, and what is left of the two and a unit's part; or both in parts, int32
+    With float64 `request`, `amounts` holds the free amount and the scale of each resource. With scaled int32 `request`,
+    it holds the two scaled free amounts. See `score_fixed_point` for the other arguments.
     """
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
@@ -180,7 +185,7 @@ def _score_lanes(
 
 
 def _points(tables: list[Rows], at: tuple[Any, ...], numbers: list[Any], abreast: int) -> tuple[Vector, Vector]:
-    """So many classes' points, and below 0 where a balance is open."""
+    """Emit the encoded scores of `width` classes, and a vector that is negative where a score is ambiguous."""
     request, balances, allowed, _ = tables
     first, second, kind, c = at
     amounts, turned, weights = numbers
@@ -197,7 +202,7 @@ def _points(tables: list[Rows], at: tuple[Any, ...], numbers: list[Any], abreast
 
 
 def _of_left(x: Vector, y: Vector, turned: Any, weights: Any, of_balance: Any) -> tuple[Vector, Vector]:
-    """The points where so much would be left of both, and below 0 where a balance is open."""
+    """Emit the encoded scores for the remainders x and y, and a vector that is negative where one is ambiguous."""
     (turn, top0, top1, raised), (share0, share1, use, bonus) = turned, weights
     fits = ((x | y) >> 31) ^ -1
     percent0, percent1 = ((x ^ turn) + top0) >> _PERCENT_BITS, ((y ^ turn) + top1) >> _PERCENT_BITS
@@ -209,12 +214,12 @@ def _of_left(x: Vector, y: Vector, turned: Any, weights: Any, of_balance: Any) -
     return (mean * use + balance * of_balance + bonus) & fits, near
 
 
-# -- one pod on many nodes -----------------------------------------------------------
+# -- One pod on many nodes -----------------------------------------------------------
 
 
 @borrowing_kernel
 def enter_whole(has, holds, pair, left, part, raised, slot):
-    """Note in a slot what `score_slots` asks about a node. See there, and `are_whole`, for the arrays."""
+    """Store a node's inputs for `score_slots` in a slot."""
     for k in range(2):
         r = pair.second if k else pair.first
         left[k, slot], part[k, slot] = has[r] - holds[r] + _HALF, _ALL / has[r]
@@ -223,15 +228,15 @@ def enter_whole(has, holds, pair, left, part, raised, slot):
 
 @borrowing_kernel
 def score_slots(left, part, raised, first, ask0, ask1, weights, found):
-    """Fill found[0] with 1 + the score of the nodes in the slots from `first` on, 0 where a pod doesn't fit.
+    """Fill encoded[0] with one pod's encoded scores on the slots from `first` on. LeastAllocated only.
 
-    Gives whether a balance is open: then what was found is nothing. For LeastAllocated alone.
+    Returns True if any score is ambiguous, in which case the output is invalid.
 
-    left, part : float64[2, S]  what is free of both resources, -inf in an empty slot; parts of 100 % in a unit
-    raised     : int32[1, S]
-    weights    : int32: the share of each resource, as Points; the weights of use and of balance; 1 + what the
-                 score is raised by
-    found      : int32[1, .], a multiple of 8
+    free      : float64[2, S]  the free amount of both resources; -inf in an empty slot
+    scale     : float64[2, S]  fixed-point units per resource unit
+    bias_diff : int32[1, S]    the difference between the scaled biases of the two resources
+    weights   : five int32     the two mean factors, the allocation and balance weights, and 1 + the node's bonus
+    encoded   : int32[1, .]    output; its length is a multiple of 8
     """
     is_open = False
     for i in range(0, found.shape[1], _ABREAST):

@@ -1,7 +1,7 @@
-"""LeastAllocated or MostAllocated with BalancedAllocation, over two resources, for one node and many pods at once.
+"""Fused two-resource scorer: LeastAllocated or MostAllocated plus BalancedAllocation, in a single pass.
 
-kube-scheduler's own profile, and the commonest variations, in one pass: the kernels of
-`scores` take a pass for each step, which costs five times as much where the rows are short.
+It scores one node for many pod classes, and covers kube-scheduler's default profile and its most common variants. The
+general kernels in `scores` take one pass per step, which costs five times as much for short rows.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from k8slab.kernels.arrays import Floats
 
 
 class Pair(NamedTuple):
-    """The weighted sum of a score of use and of balance, over two resources that count for every pod.
+    """The weighted sum of an allocation score and a balance score, over two resources that apply to every pod.
 
-    first, second : rows of the resources
-    least         : LeastAllocated, else MostAllocated
-    weight        : float64[4]  the score of use; in it each resource; the balance
+    first, second   : the resource rows
+    least_allocated : True for LeastAllocated, False for MostAllocated
+    weight          : float64[4]  of the allocation score, the first resource, the second resource and the balance score
     """
 
     first: int
@@ -30,16 +30,16 @@ class Pair(NamedTuple):
 
 @borrowing_kernel
 def score_by_pair(has, holds, request, extra, pair, points):
-    """Fill `points`, int32[C], with 1 + the node's score for every class, whether it fits or not.
+    """Fill `encoded`, int32[C], with 1 + the node's score for each class, without checking the fit.
 
-    has, holds : float64[R]  a node's allocatable, below 2**40, and requested
-    request    : float64[R, C]
-    extra      : a score that depends on the node alone
+    allocatable : float64[R]  of the node; below 2**40
+    requested   : float64[R]  on the node
+    request     : float64[R, C]
+    bonus       : a score that depends only on the node
 
-    floor(100 * x / can) is floor((100 * x + 1/2) * (1 / can)), and needs no division for each
-    class: the quotient is 1 / (2 * can) away from a whole number at least, and the error
-    of the product a thousandth of that. The fractions of the balance are divided, as they
-    have to be rounded as kube-scheduler's are.
+    floor(100 * x / capacity) equals floor((100 * x + 1/2) * (1 / capacity)), which avoids a division per class. The
+    quotient is at least 1 / (2 * capacity) away from an integer, and the rounding error of the product is a thousandth
+    of that. The balance fractions use true division, because they must round as in kube-scheduler.
     """
     can0, can1, held0, held1 = has[pair.first], has[pair.second], holds[pair.first], holds[pair.second]
     ask0, ask1 = request[pair.first], request[pair.second]
@@ -48,7 +48,7 @@ def score_by_pair(has, holds, request, extra, pair, points):
     part = 1.0 / (weight0 + weight1) if weight0 + weight1 > 0.0 else 1.0
     part0, part1 = 1.0 / can0 if can0 > 0.0 else 0.0, 1.0 / can1 if can1 > 0.0 else 0.0
     whole0, whole1 = can0 if can0 > 0.0 else 1.0, can1 if can1 > 0.0 else 1.0
-    # Of less than two fractions there is no deviation.
+    # With fewer than two resources the deviation is 0.
     half = 0.5 if (can0 > 0.0) & (can1 > 0.0) else 0.0
     start0, start1, sign = (can0, can1, -1.0) if pair.least else (0.0, 0.0, 1.0)
     of_use, of_balance = pair.weight[0], pair.weight[3]

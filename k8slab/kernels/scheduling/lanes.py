@@ -1,8 +1,7 @@
-"""The innermost steps of the tree, 64 columns side by side: maxima and counts over eight rows.
+"""SIMD primitives of the max-trees: maxima and tie counts over eight sibling rows of 64 lanes.
 
-Written in LLVM's vectors. Of the same loops in Python LLVM can't tell whether a row that is written is
-one of the many that are read, and gives up on SIMD: 40 times slower. On hardware of any width it makes
-of a vector what fits there.
+They are written as LLVM vector code. For the equivalent Python loops, LLVM cannot rule out that the output row aliases
+an input row, so it emits scalar code that is 40 times slower. LLVM splits the vectors to fit the hardware.
 """
 
 from __future__ import annotations
@@ -25,15 +24,14 @@ LANES = 64
 def raise_lanes(
     typing: Any, rows: Any, child: Any, row: Any, held: Any, below: Any, counts: Any, above: Any, was: Any, had: Any
 ) -> Any:
-    """rows[row] = the maxima of the eight rows from `child` on; gives whether that changed anything.
+    """Set rows[row] to the maxima of the eight rows from `child` on, and return whether anything changed.
 
-    And counts[above] = how many have that maximum; nothing is counted where `counts` is None.
+    Unless `counts` is None, also set counts[above] to the number of nodes that have the maximum.
 
-    rows     : uint8, uint16 or uint32 [., 64]
-    held     : unsigned integers [., 64]  how many below each of the eight, from row `below` on, have what it has;
-               None for one each
-    counts   : unsigned integers [., 64], as wide or wider
-    was, had : as rows and counts, [1, 64]  filled with what both were; or None
+    rows         : uint8, uint16 or uint32 [., 64]
+    child_counts : uint[., 64]  the children's tie counts, from row `below` on; None if each counts as one
+    counts       : uint[., 64]  with a dtype at least as wide as that of `child_counts`
+    old_best, old_counts : [1, 64]  output: the previous values of rows[row] and counts[above]; or None
     """
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
@@ -66,7 +64,7 @@ def raise_lanes(
     return types.boolean(rows, index, index, held, index, counts, index, was, had), generate
 
 
-# What carry_lanes tells.
+# Results of `update_parent`.
 SAME, CHANGED, OPEN = 0, 1, 2
 
 
@@ -75,16 +73,17 @@ def carry_lanes(
     typing: Any, rows: Any, child: Any, row: Any, was: Any, held: Any, below: Any, had: Any, counts: Any, above: Any,
     kept: Any,
 ) -> Any:  # fmt: skip
-    """Take in a row that one of the eight below it changed, as far as these two alone can tell.
+    """Update a parent row after one child changed, without reading the other seven children.
 
-    Where others below have the best as well, the siblings needn't be read. Gives SAME or CHANGED; or OPEN,
-    where the row changed to what only they know: then raise_lanes has to follow.
+    Returns SAME, CHANGED or UNRESOLVED. UNRESOLVED means that the child held the only maximum of some lane and lost it,
+    so the caller must run `recompute_parent`.
 
-    child  : which of the eight changed; the row of its own counts is `below`
-    was    : as rows, [1, 64]  what `child` was; afterwards what `row` was
-    had    : as held, [1, 64]  how many below `child` had what it was
-    kept   : as counts, [1, 64]  filled with how many had what `row` was
-    The others are as told of raise_lanes.
+    child             : the row that changed; its tie counts are child_counts[below]
+    old_best          : [1, 64]  input: the child's previous values; output: the parent's previous values
+    old_counts        : [1, 64]  the child's previous tie counts
+    old_parent_counts : [1, 64]  output: the parent's previous tie counts
+
+    See `recompute_parent` for the other arguments.
     """
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
@@ -117,14 +116,14 @@ def carry_lanes(
 
 
 def _told(builder: Any, number: Any, is_open: Any, changed: Any) -> Any:
-    """OPEN, CHANGED or SAME."""
+    """Emit the result code: UNRESOLVED, CHANGED or SAME."""
     known = builder.select(changed, ir.Constant(number, CHANGED), ir.Constant(number, SAME))
     return builder.select(is_open, ir.Constant(number, OPEN), known)
 
 
 @intrinsic
 def highest(typing: Any, rows: Any, first: Any, c: Any) -> Any:
-    """The most that stands in column c of the eight rows from `first` on. rows : see raise_lanes"""
+    """Return the maximum of column `c` over the eight rows from `first` on."""
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         table = Rows(context, builder, signature.args[0], given[0], LANES)
@@ -138,7 +137,7 @@ def highest(typing: Any, rows: Any, first: Any, c: Any) -> Any:
 
 @intrinsic
 def pick_first(typing: Any, rows: Any, first: Any, c: Any, best: Any) -> Any:
-    """Which of the eight rows from `first` on, 0..7, is the first that has `best` in column c."""
+    """Return the index, 0..7, of the first of the eight rows from `first` on that has `best` in column `c`."""
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         table = Rows(context, builder, signature.args[0], given[0], LANES)
@@ -146,7 +145,7 @@ def pick_first(typing: Any, rows: Any, first: Any, c: Any, best: Any) -> Any:
             "==", _column(builder, table, given[1], given[2]), splat(builder, given[3], FANOUT).value
         )
         bits = builder.zext(builder.bitcast(is_best, ir.IntType(FANOUT)), given[1].type)
-        # None has it where the best is none of theirs: any will do.
+        # Set the last bit, so that the result is in range even if no row matches.
         some = builder.or_(bits, ir.Constant(bits.type, 1 << FANOUT - 1))
         return builder.cttz(some, ir.Constant(ir.IntType(1), 1))
 
@@ -155,9 +154,9 @@ def pick_first(typing: Any, rows: Any, first: Any, c: Any, best: Any) -> Any:
 
 @intrinsic
 def count_tied(typing: Any, rows: Any, first: Any, c: Any, best: Any, counts: Any, below: Any) -> Any:
-    """How many nodes below the eight rows from `first` on have `best` in column c.
+    """Return the number of nodes under the eight rows from `first` on that have `best` in column `c`.
 
-    counts : how many have what a row has, from row `below` on; None for one each
+    counts : the rows' tie counts, from row `below` on; None if each counts as one
     """
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
@@ -170,16 +169,16 @@ def count_tied(typing: Any, rows: Any, first: Any, c: Any, best: Any, counts: An
 
 @intrinsic
 def pick_tied(typing: Any, rows: Any, first: Any, c: Any, best: Any, counts: Any, below: Any, rank: Any) -> Any:
-    """Which of eight rows, 0..7, has the node of this rank among those that `count_tied` counts, and its rank there.
+    """Return the row, 0..7, that contains the tied node with this rank, and the node's rank within that row.
 
-    Without a jump, as the processor would foresee half of them at best.
+    The code is branch-free, because the CPU would mispredict at least half of the branches.
     """
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         shares = _shares(context, builder, signature.args, given)
         passed, none = shares, ir.Constant(shares.type, None)
         for step in (1, 2, 4):
-            # Lanes that nothing moves to take the first of `none`.
+            # Prefix sum. Lanes that receive no shifted value read from the zero vector.
             moved = ir.Constant(shares.type, [FANOUT + k - step if k >= step else 0 for k in range(FANOUT)])
             passed = builder.add(passed, builder.shuffle_vector(none, passed, moved))
         wanted = splat(builder, builder.trunc(given[6], _INT32), FANOUT).value
@@ -198,7 +197,7 @@ def pick_tied(typing: Any, rows: Any, first: Any, c: Any, best: Any, counts: Any
 
 @intrinsic
 def count_equal(typing: Any, numbers: Any, first: Any, wanted: Any) -> Any:
-    """How many of the 64 numbers of a uint8[1, .] from `first` on are `wanted`."""
+    """Count the occurrences of `target` in the 64 elements of a uint8[1, .] array from `first` on."""
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         table = Rows(context, builder, signature.args[0], given[0])
@@ -212,16 +211,13 @@ def count_equal(typing: Any, numbers: Any, first: Any, wanted: Any) -> Any:
 
 @intrinsic
 def fetch(typing: Any, array: Any, at: Any) -> Any:
-    """Have the memory around an array's number `at`, counted through all rows, read while something else is done.
-
-    A number beyond the array's end does no harm.
-    """
+    """Prefetch the cache line at flat index `at` of an array. An index out of bounds is harmless."""
 
     def generate(context: Any, builder: Any, signature: Any, given: Any) -> Any:
         data = context.make_array(signature.args[0])(context, builder, given[0]).data
         place = builder.bitcast(builder.gep(data, [given[1]]), ir.IntType(8).as_pointer())
         kind = ir.FunctionType(ir.VoidType(), [place.type, _INT32, _INT32, _INT32])
-        # To be read, and kept in all caches; data.
+        # Prefetch for reading, into all cache levels, as data.
         flags = [ir.Constant(_INT32, flag) for flag in (0, 3, 1)]
         builder.call(builder.module.declare_intrinsic("llvm.prefetch", [place.type], kind), [place, *flags])
         return context.get_dummy_value()
@@ -230,17 +226,17 @@ def fetch(typing: Any, array: Any, at: Any) -> Any:
 
 
 def _eight(builder: Any, first: Any) -> list[Any]:
-    """The numbers of eight rows."""
+    """Emit the indices of eight consecutive rows."""
     return [builder.add(first, ir.Constant(first.type, k)) for k in range(FANOUT)]
 
 
 def _family(builder: Any, table: Rows, child: Any) -> list[Any]:
-    """The eight rows from `child` on."""
+    """Load the eight rows from `child` on."""
     return [table.load(row, ir.Constant(child.type, 0), LANES).value for row in _eight(builder, child)]
 
 
 def _shares(context: Any, builder: Any, kinds: Any, given: Any) -> Any:
-    """Eight int32: how many nodes below each row have the best; see `count_tied` for what is given."""
+    """Emit eight int32: the number of tied nodes under each row. The arguments are those of `count_tied`."""
     _, first, c, best, _, below = given[:6]
 
     def side_by_side(place: int, start: Any) -> Any:
@@ -254,7 +250,7 @@ def _shares(context: Any, builder: Any, kinds: Any, given: Any) -> Any:
 
 
 def _column(builder: Any, table: Rows, first: Any, c: Any) -> Any:
-    """What stands in column c of eight rows."""
+    """Gather column `c` of eight rows into a vector."""
     found = ir.Constant(ir.VectorType(table.number, FANOUT), ir.Undefined)
     for k, row in enumerate(_eight(builder, first)):
         found = builder.insert_element(found, table.one(row, c), ir.Constant(_INT32, k))
@@ -262,7 +258,7 @@ def _column(builder: Any, table: Rows, first: Any, c: Any) -> Any:
 
 
 def _replace(builder: Any, table: Rows, row: Any, new: Any) -> tuple[Any, Any]:
-    """Write; gives what was there, and which lanes changed."""
+    """Store a row, and return its previous values and a mask of the changed lanes."""
     none = ir.Constant(row.type, 0)
     old = table.load(row, none, LANES).value
     table.store(row, none, new)
@@ -270,13 +266,13 @@ def _replace(builder: Any, table: Rows, row: Any, new: Any) -> tuple[Any, Any]:
 
 
 def _any(builder: Any, lanes: Any) -> Any:
-    """Whether one of 64 bits is set."""
+    """Emit a test for whether any of 64 lanes is set."""
     word = ir.IntType(LANES)
     return builder.icmp_unsigned("!=", builder.bitcast(lanes, word), ir.Constant(word, 0))
 
 
 def _in_pairs(values: list[Any], of_two: Callable[[Any, Any], Any]) -> Any:
-    """One value of many, by halves: what hardware can do side by side."""
+    """Reduce values as a balanced binary tree, so that the CPU can run the operations in parallel."""
     while len(values) > 1:
         values = [of_two(one, two) for one, two in zip(values[::2], values[1::2], strict=True)]
     return values[0]

@@ -1,20 +1,21 @@
-"""Which nodes can hold a pod, and how good they are for it.
+"""The resource filter and the resource score plugins.
 
-The kernels work on any list of (node, pod) pairs, given as columns: the scan lists all
-nodes for one pod, the tree one node for all pod classes, so that both run the same formula.
+The kernels work on any list of (node, pod) pairs, given as columns. The scan passes all nodes for one pod, and the
+tree passes one node for all pod classes, so both run the same formula.
 
-Everywhere: R resources, M pairs.
-used        : float64[R, M]  requested on the node once the pod is there
+Common arguments, for R resources and M pairs:
+
+used        : float64[R, M]  requested on the node, including the pod
 allocatable : float64[R, M]
-request     : float64[R, M]  what the pod asks for
-weight      : float64[R]     whole numbers; 0 leaves a resource out
-scalar      : bool[R]        a score counts it only for pods that ask for it, as kube-scheduler's do
-largest     : float64[R]     the biggest allocatable of the resource on any node
-score       : float64[M]     filled with whole numbers
+request     : float64[R, M]  the pod's request
+weight      : float64[R]     integer values; 0 excludes a resource
+scalar      : bool[R]        scored only for pods that request the resource, as in kube-scheduler
+largest     : float64[R]     the largest allocatable amount on any node
+score       : float64[M]     output, integer values
 
-float64 is exact while 10,000 * amount < 2**53; the caller divides a resource's
-amounts by what they have in common, checks, and else takes an int64 path. It is
-10 times faster than int64 `//`, which no SIMD unit has.
+float64 is exact while 10,000 * amount < 2**53, and 10 times faster than int64 `//`, which has no SIMD instruction. The
+caller divides each resource's amounts by their greatest common divisor, and uses an int64 path if they are still too
+large.
 """
 
 from __future__ import annotations
@@ -26,24 +27,24 @@ import numpy as np
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 
-# Positions in Scoring.plugin_weight: the order of the branches in `score_pairs`.
+# Indices into `plugin_weight`, in the order of the branches in `score_pairs`.
 LEAST_ALLOCATED, MOST_ALLOCATED, REQUESTED_TO_CAPACITY, BALANCED_ALLOCATION = 0, 1, 2, 3
 BEST_FIT, WORST_FIT, DOT_PRODUCT = 4, 5, 6
 PLUGINS = 7
-FINE = 10_000.0  # score of a perfect best-fit, worst-fit or dot product
+FINE = 10_000.0  # the maximum best-fit, worst-fit or dot product score
 
 
 class Scoring(NamedTuple):
-    """Which scores count, how much, and what they need.
+    """The weights and parameters of the score plugins.
 
-    plugin_weight   : float64[PLUGINS]     whole numbers; 0 leaves a score out
+    plugin_weight   : float64[PLUGINS]     integer values; 0 disables a plugin
     resource_weight : float64[PLUGINS, R]
-    balanced        : int64[B]    rows of the resources that BalancedAllocation counts, in its order
+    balanced        : int64[B]    the resource rows that BalancedAllocation uses, in its order
     scalar          : bool[R]
     largest         : float64[R]
-    shape_x         : float64[S]  utilization in percent, rising
-    shape_y         : float64[S]  score there, 0..100
-    normalized      : float64[NORMALIZED]  weights of the scores that the scan brings to 0..100 itself
+    shape_x         : float64[S]  utilization in percent, ascending
+    shape_y         : float64[S]  the score at each point, 0..100
+    normalized      : float64[NORMALIZED]  weights of the scores that the scan normalizes to 0..100
     """
 
     plugin_weight: Floats
@@ -57,13 +58,13 @@ class Scoring(NamedTuple):
 
 
 class Asked(NamedTuple):
-    """What pods ask for and what nodes would hold with them, as three sorts of scores count it.
+    """Node totals including the pod, and the pod's own amounts, in the three forms that plugins use.
 
-    used, request    : float64[R, M]  what must fit, and what the packing scores count
-    held_used, held  : float64[R, M]  BalancedAllocation's
-    nonzero, scored  : float64[R, M]  the strategies': with assumed amounts where a pod names none
+    used, request       : float64[R, M]  for the fit check and the packing scores
+    held_used, held     : float64[R, M]  for BalancedAllocation
+    scored_used, scored : float64[R, M]  for the NodeResourcesFit strategies, with defaults for missing requests
 
-    They may be one and the same arrays.
+    The three pairs may be the same arrays.
     """
 
     used: Floats
@@ -78,10 +79,9 @@ class Asked(NamedTuple):
 
 @kernel
 def resource_fit(used, allocatable, request, checked, feasible):
-    """Clear `feasible` where the node can't hold the pod. feasible : bool[M]; checked : bool[R].
+    """Clear `feasible` where the pod does not fit the node. feasible : bool[M]; checked : bool[R]
 
-    A pod that asks for nothing of a resource fits there, however over-committed the
-    node is: kube-scheduler's NodeResourcesFit.
+    As in kube-scheduler's NodeResourcesFit, a zero request always fits, even on an overcommitted node.
     """
     for r in range(used.shape[0]):
         if checked[r]:
@@ -94,20 +94,19 @@ def resource_fit(used, allocatable, request, checked, feasible):
 
 @kernel
 def least_allocated(used, allocatable, request, weight, scalar, score):
-    """Score 0 (full) .. 100 (idle): what would be left free, in percent.
+    """Score the percentage that would remain free, from 0 (full) to 100 (idle).
 
-    kube-scheduler's LeastAllocated: the floored mean, by weight, of
-    floor(100 * (allocatable - used) / allocatable) over the resources a node has;
-    0 for one that would be over-committed.
+    kube-scheduler's LeastAllocated: the floored weighted mean of floor(100 * (allocatable - used) / allocatable) over
+    the resources that the node has. An overcommitted resource scores 0.
     """
     score[:] = 0.0
     weights = np.zeros(score.shape[0])
     for r in range(weight.shape[0]):
         if weight[r] > 0.0:
-            # One comparison of floats: "not scalar, or asked for" on booleans takes a third longer.
+            # One float comparison encodes "not scalar, or requested". The boolean form takes a third longer.
             least, each = 0.0 if scalar[r] else -1.0, weight[r]
             for i in range(score.shape[0]):
-                # Conditional values, not branches and not max(): both keep the loop from SIMD.
+                # Use conditional expressions: branches and max() both prevent vectorization.
                 owns = allocatable[r, i] > 0.0
                 left = allocatable[r, i] - used[r, i]
                 part = (100.0 * left if left > 0.0 else 0.0) / (allocatable[r, i] if owns else 1.0)
@@ -120,10 +119,9 @@ def least_allocated(used, allocatable, request, weight, scalar, score):
 
 @kernel
 def most_allocated(used, allocatable, request, weight, scalar, score):
-    """Score 0 (idle) .. 100 (full): what would be in use, in percent.
+    """Score the percentage that would be requested, from 0 (idle) to 100 (full).
 
-    kube-scheduler's MostAllocated: as LeastAllocated with
-    floor(100 * min(used, allocatable) / allocatable).
+    kube-scheduler's MostAllocated: like LeastAllocated, with floor(100 * min(used, allocatable) / allocatable).
     """
     score[:] = 0.0
     weights = np.zeros(score.shape[0])
@@ -142,24 +140,23 @@ def most_allocated(used, allocatable, request, weight, scalar, score):
 
 @kernel
 def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, shape_y, score):
-    """Score 0 .. 100 by a broken line over utilization.
+    """Score 0..100 by a piecewise linear function of utilization.
 
-    kube-scheduler's RequestedToCapacityRatio: x = floor(100 * used / allocatable), 100
-    where over-committed; y on the line through (shape_x, shape_y), truncated towards
-    zero between points; the mean, by weight, over the resources with y > 0, rounded
+    kube-scheduler's RequestedToCapacityRatio: x = floor(100 * used / allocatable), capped at 100. y interpolates
+    (shape_x, shape_y), truncated toward zero. The score is the weighted mean over the resources with y > 0, rounded
     half up.
     """
     score[:] = 0.0
     weights = np.zeros(score.shape[0])
     points = shape_x.shape[0]
     for r in range(weight.shape[0]):
-        # A piece of the line after the other, over all pairs, is SIMD; looking for each pair's piece is not.
+        # Applying each segment to all pairs vectorizes. Searching for each pair's segment does not.
         for s in range(points + 1 if weight[r] > 0.0 else 0):
             left, right = max(s - 1, 0), min(s, points - 1)
             above = shape_x[left] if s > 0 else -1.0
             upto = shape_x[right] if s < points else 100.0
             rise, run = shape_y[right] - shape_y[left], max(shape_x[right] - shape_x[left], 1.0)
-            # As locals: for all that numba knows, writing a score could change a shape.
+            # Copy to locals, because Numba must assume that `score` can alias the shape arrays.
             counted, x0, y0, least = weight[r], shape_x[left], shape_y[left], 0.0 if scalar[r] else -1.0
             for i in range(score.shape[0]):
                 owns = (allocatable[r, i] > 0.0) & (request[r, i] > least)
@@ -175,13 +172,12 @@ def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, s
 
 @kernel
 def balanced_allocation(used, allocatable, request, rows, scalar, score):
-    """Score 0 .. 100: how equally full the node's resources would be.
+    """Score 0..100 by how evenly the node's resources would be used.
 
-    rows : int64[B]  the resources that count, in the order that the sum of floats follows
+    rows : int64[B]  the resources to include, in the order of floating-point summation
 
-    kube-scheduler's NodeResourcesBalancedAllocation: trunc(100 * (1 - sd)) of the
-    fractions min(1, used / allocatable); of two fractions sd = |f0 - f1| / 2. It takes no
-    part, and adds 0, for a pod that asks for none of these resources.
+    kube-scheduler's NodeResourcesBalancedAllocation: trunc(100 * (1 - sd)) of the fractions min(1, used / allocatable).
+    For two fractions, sd = |f0 - f1| / 2. A pod that requests none of these resources scores 0.
     """
     score[:] = 0.0
     count = np.zeros(score.shape[0])
@@ -196,7 +192,7 @@ def balanced_allocation(used, allocatable, request, rows, scalar, score):
             total[i] += fraction if owns else 0.0
             count[i] += 1.0 if owns else 0.0
             asked[i] += request[r, i]
-            # The sign turns at each fraction, so after two it is f1 - f0.
+            # The sign alternates, so after two fractions this is f1 - f0.
             score[i] = fraction - score[i] if owns else score[i]
     spread = np.zeros(score.shape[0])
     if rows.shape[0] > 2:
@@ -218,10 +214,9 @@ def balanced_allocation(used, allocatable, request, rows, scalar, score):
 
 @kernel
 def worst_fit(used, allocatable, weight, largest, score):
-    """Score 0 (nothing) .. 10,000 (a whole idle node of the largest kind): what would be left.
+    """Score the remaining capacity, from 0 (none) to 10,000 (an idle node of the largest size).
 
-    The floored mean, by weight, of floor(10,000 * left / largest). A node that lacks
-    a resource has 0 of it left.
+    The floored weighted mean of floor(10,000 * remaining / largest). A resource that the node lacks contributes 0.
     """
     score[:] = 0.0
     weights = 0.0
@@ -237,7 +232,7 @@ def worst_fit(used, allocatable, weight, largest, score):
 
 @kernel
 def best_fit(used, allocatable, weight, largest, score):
-    """Score 0 .. 10,000 (nothing would be left): 10,000 less the worst-fit score."""
+    """Score 10,000 minus the worst-fit score, so that a node left with no free capacity is best."""
     worst_fit(used, allocatable, weight, largest, score)
     for i in range(score.shape[0]):
         score[i] = FINE - score[i]
@@ -245,12 +240,12 @@ def best_fit(used, allocatable, weight, largest, score):
 
 @kernel
 def dot_product(used, allocatable, weight, request, largest, score):
-    """Score 0 .. 10,000: how well what is free lies along what the pod asks for.
+    """Score 0..10,000 by how well the free capacity aligns with the pod's request.
 
-    Tetris' alignment (Grandl et al., SIGCOMM 2014, section 3.2), the dot product of
-    free and requested amounts in parts of the largest node, by the sum of the pod's
-    own parts, so that scores of different pods compare: the floored mean of
-    floor(10,000 * free / largest) by weight * ceil(10,000 * request / largest).
+    The Tetris alignment score (Grandl et al., SIGCOMM 2014, section 3.2): the dot product of free and requested
+    amounts, relative to the largest node. It is divided by the sum of the pod's relative requests, so that scores of
+    different pods are comparable. The result is the floored mean of floor(10,000 * free / largest), weighted by
+    weight * ceil(10,000 * request / largest).
     """
     score[:] = 0.0
     weights = np.zeros(score.shape[0])
@@ -267,10 +262,10 @@ def dot_product(used, allocatable, weight, request, largest, score):
 
 @kernel
 def score_pairs(asked, allocatable, scoring, part, total):
-    """Fill `total`, float64[M], with the weighted sum of the scores that count.
+    """Fill `total`, float64[M], with the weighted sum of the enabled scores.
 
-    asked : Asked
-    part  : float64[M]  scratch
+    inputs : ScoreInputs
+    part   : float64[M]  scratch
     """
     total[:] = 0.0
     for p in range(PLUGINS):
