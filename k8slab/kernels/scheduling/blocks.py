@@ -1,12 +1,14 @@
-"""The best node for a pod of any request, without a look at every node: blocks of nodes alike, under bounds.
+"""Branch-and-bound search for the best node, for pods with arbitrary requests.
 
-Nodes stand in blocks of 64: of one group (alike for static filters and scores), and near one
-another in what they hold. What the nodes of a block hold lies between bounds, and so does
-their score, for whatever request. The blocks that could have the best node are looked
-at, and no others: a few dozen of thousands. A node that changes leaves its block for one of
-those that collect changed nodes; when these are full all blocks are made anew.
+Nodes are stored in blocks of 64. The nodes of a block belong to one group (equal for static filters and scores) and
+have similar utilization. Each block keeps bounds on its nodes' utilization, which give an upper bound on their score
+for any request. A lookup computes the bound of every block, and scores only the blocks that could contain the best
+node: typically a few dozen out of thousands.
 
-The scores are those of `pair`. S slots, B blocks, G groups.
+Bounds only widen between rebuilds. A node that changes moves to an overflow block, and all blocks are rebuilt when the
+overflow blocks are full.
+
+The scores are those of `fused_score`. S slots, B blocks, G groups.
 """
 
 from __future__ import annotations
@@ -22,38 +24,44 @@ from k8slab.kernels.scheduling.encoded_scores import are_whole, enter_whole, sco
 from k8slab.kernels.scheduling.lanes import LANES, count_equal
 
 SIZE = 64
-# How finely use is told apart when nodes are ordered by it.
+# Resolution of the counting sort by utilization.
 _BINS = 1024
 _RISEN, _FALLEN = 0, 1
-# Bounds are computed otherwise than scores; by so much less they may come out.
+# Bounds use a different formula than scores, so rounding can make them smaller by up to this much.
 _SLACK = 1e-6
 
 
 class Blocks(NamedTuple):
-    """Nodes in blocks.
+    """Nodes stored in blocks, with the bounds of each block.
+
+    By slot:
 
     allocatable, requested : float64[R, S]
-    inverse  : float64[2, S]  1 / allocatable of the pair's resources, 0 where a node has none
-    node     : int32[S]       the node in a slot, -1 for none
-    slot     : int32[N]       the slot of each node
-    left, part : float64[2, S], raised : int32[1, S]  see score_slots
-    whole    : bool[B]        whether all of a block's nodes may be scored so
-    free     : float64[R, B]  the most that is free on any node of a block
-    least, most : float64[2, B] the least and most 1 / allocatable
-    share    : float64[2, B]  what each of the resources counts in the mean
-    half     : float64[B]     1/2, or 0 where a resource is lacking and nothing can be uneven
-    emptiest, fullest : float64[B] the least and most mean of the fractions requested
-    low, high : float64[B]    the least and most by which the first fraction is above the second
-    lowest   : int32[B]       the lowest node row that ever came to a block
-    owner    : int32[B]       the group whose nodes stand in a block
-    kind     : int32[B]       see Leaves
-    bonus    : float64[B]
-    group    : int32[N]       each node's group
-    open     : int64[2, G]    where the next node of a group goes that holds more than before, or less; -1 nowhere yet
-    made     : int64[3]       blocks in use, how many of them were made last time, and the stamp of those now tied
-    bound    : int32[B]       scratch
-    points   : int32[1, 64]   scratch
-    tied     : uint8[1, .]    scratch: the last stamp of each node; as long as a multiple of 64
+    inverse   : float64[2, S]  1 / allocatable of the two scored resources; 0 if the node has none
+    node      : int32[S]       -1 for an empty slot
+    slot_free, scale : float64[2, S], and bias_diff : int32[1, S]  see `score_slots`
+
+    By block:
+
+    fixed_point_exact        : bool[B]        whether fixed-point scoring is exact for all of its nodes
+    max_free                 : float64[R, B]  the largest free amount on any of its nodes
+    min_inverse, max_inverse : float64[2, B]  the range of 1 / allocatable
+    share                    : float64[2, B]  each resource's share of the allocation mean
+    half                     : float64[B]     1/2, or 0 if a resource is missing and there can be no imbalance
+    min_mean, max_mean       : float64[B]     the range of the mean requested fraction
+    min_tilt, max_tilt       : float64[B]     the range of the first fraction minus the second
+    lowest_row               : int32[B]       the lowest node row that was ever in the block
+    block_group              : int32[B]
+    kind, bonus              : int32[B], float64[B]  see `tree.LeafInputs`
+
+    Other:
+
+    slot, group : int32[N]      of each node
+    next_slot   : int64[2, G]   each group's next overflow slot for nodes whose usage rose, or fell; -1 for none
+    counters    : int64[3]      blocks in use, blocks filled by the last rebuild, and the current tie stamp
+    bound       : int32[B]      scratch
+    encoded     : int32[1, 64]  scratch
+    tie_stamps  : uint8[1, .]   scratch: each node's latest stamp, padded to a multiple of 64
     """
 
     allocatable: Floats
@@ -86,17 +94,16 @@ class Blocks(NamedTuple):
     tied: npt.NDArray[np.uint8]
 
 
-# -- asking ------------------------------------------------------------------------
+# -- Lookup ------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _bound_blocks(blocks, request, c, pair):
-    """Fill `blocks.bound`: 1 + a score that no node of the block exceeds, 0 where none can have the pod.
+    """Fill `blocks.bound` with an upper bound on each block's encoded scores; 0 if the pod fits none of it.
 
-    Where a pod fits, its node will be as full as it was and as the pod asks for: a fraction
-    f of a resource becomes f + ask / allocatable. So how full it will be in the mean, and
-    how far from even, lies as far from the block's bounds for every node of one size; the
-    floors of the single resources only make it less.
+    If the pod fits, a requested fraction f becomes f + request / allocatable. The mean fraction and the imbalance of
+    all nodes of one size therefore shift by the same amount as the block's bounds. Flooring each resource's score can
+    only lower the result.
     """
     count, bound = blocks.made[0], blocks.bound
     ask0, ask1 = request[pair.first, c], request[pair.second, c]
@@ -128,14 +135,14 @@ def _bound_blocks(blocks, request, c, pair):
 
 @borrowing_kernel
 def _score_block(blocks, b, request, c, pair, share):
-    """Fill `blocks.points`: 1 + the score of the node in each slot, 0 where the pod doesn't fit. share : see Points"""
+    """Fill `blocks.encoded` with the encoded score of each slot of block `b`."""
     if not blocks.whole[b] or _score_whole(blocks, b, request, c, pair, share):
         _score_exactly(blocks, b, request, c, pair)
 
 
 @borrowing_kernel
 def _score_whole(blocks, b, request, c, pair, share):
-    """As `_score_block`, by whole numbers; gives whether that won't do."""
+    """Score a block in fixed point. Return True if the result is ambiguous and must be recomputed."""
     points, first = blocks.points[0], b * SIZE
     stop = first + SIZE
     ask0, ask1 = request[pair.first, c], request[pair.second, c]
@@ -190,11 +197,12 @@ def _score_exactly(blocks, b, request, c, pair):
 
 @borrowing_kernel
 def best_in_blocks(blocks, request, c, allowed, pair, share, is_drawn, draw):
-    """The node row of the best score for a class: the lowest, or the one that `draw` in [0, 1) picks; -1 for none.
+    """Return the best node for a class, or -1. Ties go to the lowest row, or to the one that `draw` picks.
 
-    request : float64[R, C]
-    allowed : int32[K, C]  -1 where a class may use nodes of a kind, else 0
-    share   : int32[2]     see Points
+    request     : float64[R, C]
+    allowed     : int32[K, C]  -1 if a class may use nodes of a kind, else 0
+    mean_factor : int32[2]     see `encoded_scores.FixedPointScorer`
+    draw        : in [0, 1)
     """
     _bound_blocks(blocks, request, c, pair)
     bound, points, tied = blocks.bound, blocks.points[0], blocks.tied[0]
@@ -204,7 +212,7 @@ def best_in_blocks(blocks, request, c, allowed, pair, share, is_drawn, draw):
         likely = b if bound[b] > bound[likely] else likely
     best, many, row, stamp = np.int32(1), 0, -1, _next_stamp(blocks)
     for k in range(-1, blocks.made[0]):
-        # The likeliest first: the better what was found, the fewer are looked at.
+        # Start with the highest bound: a good early result prunes more blocks.
         b = likely if k < 0 else k
         if bound[b] < best or (k == likely) or (not is_drawn and bound[b] == best and blocks.lowest[b] > row >= 0):
             continue
@@ -230,7 +238,7 @@ def best_in_blocks(blocks, request, c, allowed, pair, share, is_drawn, draw):
 
 @borrowing_kernel
 def _next_stamp(blocks):
-    """A stamp that no node has."""
+    """Return a stamp that no node has."""
     made, tied = blocks.made, blocks.tied
     made[2] += 1
     if made[2] == 256:
@@ -241,10 +249,10 @@ def _next_stamp(blocks):
 
 @borrowing_kernel
 def _stamped(stamps, stamp, rank):
-    """The row of this rank among those that bear a stamp; so many there must be. stamps : see Blocks.tied
+    """Return the row with this rank among those that have `stamp`. There must be more than `rank` such rows.
 
-    A fresh cluster's nodes are tied by the ten thousands, and to list them in order takes as long as to
-    score them.
+    Stamps avoid a sorted list of ties: an empty cluster has tens of thousands of tied nodes, and listing them in order
+    would take as long as scoring them.
     """
     rows, start = stamps[0], 0
     here = count_equal(stamps, 0, stamp)
@@ -260,12 +268,12 @@ def _stamped(stamps, stamp, rank):
     return np.int64(-1)
 
 
-# -- keeping up ----------------------------------------------------------------------
+# -- Updates -------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _enter(blocks, slot, node, leaves, pair):
-    """Put a node in a slot, and widen the block's bounds by it."""
+    """Store a node in a slot, and widen the block's bounds to include it."""
     b = slot // SIZE
     blocks.node[slot] = node
     blocks.slot[node] = slot
@@ -287,7 +295,7 @@ def _enter(blocks, slot, node, leaves, pair):
     weight0 = pair.weight[1] if part0 > 0.0 else 0.0
     weight1 = pair.weight[2] if part1 > 0.0 else 0.0
     weights = weight0 + weight1 if weight0 + weight1 > 0.0 else 1.0
-    # The same for all nodes of a group.
+    # These are equal for all nodes of a group.
     blocks.share[0, b], blocks.share[1, b] = weight0 / weights, weight1 / weights
     blocks.half[b] = 0.5 if (part0 > 0.0) & (part1 > 0.0) else 0.0
     mean = (weight0 * full0 + weight1 * full1) / weights
@@ -297,14 +305,13 @@ def _enter(blocks, slot, node, leaves, pair):
 
 @borrowing_kernel
 def _leave(blocks, slot):
-    """Empty a slot."""
     blocks.node[slot] = -1
     blocks.left[0, slot], blocks.part[0, slot] = -np.inf, 1.0
 
 
 @borrowing_kernel
 def _full(leaves, node, r):
-    """1 / allocatable and the fraction that is requested, 1 at most; 0 and 0 of what a node doesn't have."""
+    """Return 1 / allocatable and the requested fraction, capped at 1. Both are 0 if the node lacks the resource."""
     can = leaves.allocatable[node, r]
     part = 1.0 / can if can > 0.0 else 0.0
     return part, min(leaves.requested[node, r] * part, 1.0)
@@ -312,7 +319,7 @@ def _full(leaves, node, r):
 
 @borrowing_kernel
 def _next_block(blocks, group, kind, bonus):
-    """An empty block; gives its first slot."""
+    """Start an empty block, and return its first slot."""
     b = blocks.made[0]
     blocks.made[0] += 1
     blocks.owner[b], blocks.kind[b], blocks.bonus[b], blocks.lowest[b] = group, kind, bonus, 2**31 - 1
@@ -328,7 +335,7 @@ def _next_block(blocks, group, kind, bonus):
 
 @borrowing_kernel
 def move_node(blocks, node, leaves, pair):
-    """Take in that a node changed, by what `leaves` says of it; False if there is no room, and nothing was done."""
+    """Update a node from `leaves`. Return False, and change nothing, if the overflow blocks are full."""
     old = blocks.slot[node]
     slot = np.int64(old)
     group = blocks.group[node]
@@ -348,7 +355,7 @@ def move_node(blocks, node, leaves, pair):
 
 @kernel
 def fill_blocks(blocks, leaves, pair):
-    """Put all nodes in blocks anew: group by group, by how full they are, and then by how evenly."""
+    """Rebuild all blocks, ordering nodes by group, then by utilization, then by imbalance."""
     nodes = blocks.slot.shape[0]
     sums, tilts = np.empty(nodes), np.empty(nodes)
     for node in range(nodes):
@@ -370,7 +377,7 @@ def fill_blocks(blocks, leaves, pair):
 
 @kernel
 def _ordered(members, sums, tilts):
-    """These nodes in strips of equal sum, as many as blocks in a strip, each by tilt."""
+    """Order nodes into about sqrt(blocks) bands by the sum of their fractions, and each band by tilt."""
     count = members.shape[0]
     by_sum = _counted(_binned(members, sums), _BINS, members)[0]
     strips = max(int(np.sqrt(count / SIZE)), 1)
@@ -378,7 +385,7 @@ def _ordered(members, sums, tilts):
     for start in range(0, count, each):
         strip = by_sum[start : start + each]
         ordered = _counted(_binned(strip, tilts), _BINS, strip)[0]
-        # One by one: for a slice numba also compiles the message that it would not fit, which takes 4 seconds.
+        # For a slice assignment, Numba also compiles the shape mismatch message, which takes 4 seconds.
         for i in range(strip.shape[0]):
             strip[i] = ordered[i]
     return by_sum
@@ -386,7 +393,7 @@ def _ordered(members, sums, tilts):
 
 @kernel
 def _binned(members, values):
-    """int32[M]: each member's value, by 1,024 steps between the least and the most."""
+    """Return int32[M]: each member's value, quantized to 1,024 bins between the minimum and the maximum."""
     low, high = np.inf, -np.inf
     for node in members:
         low, high = min(low, values[node]), max(high, values[node])
@@ -399,7 +406,7 @@ def _binned(members, values):
 
 @kernel
 def _counted(keys, count, values):
-    """The values by their keys 0..count-1, equals as they stand, and where each key begins: a counting sort."""
+    """Stably sort `values` by their keys 0..count-1. Also return the start offset of each key."""
     first = np.zeros(count + 1, np.int64)
     for key in keys:
         first[key + 1] += 1

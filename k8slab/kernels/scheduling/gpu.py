@@ -1,23 +1,23 @@
-"""GPU devices on nodes: which fit, which are taken, six scores, and the fragmentation measure.
+"""GPU-sharing placement: device fit, device selection, six policies and the fragmentation measure.
 
-The policies and the measure are those of "Beware of Fragmentation: Scheduling GPU-Sharing
-Workloads with Fragmentation Gradient Descent" (Weng et al., USENIX ATC 2023), in the form in
-which the authors' simulator computes them: same integers, same order of floating point.
+The policies and the measure follow "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fragmentation
+Gradient Descent" (Weng et al., USENIX ATC 2023). They use the same integers and the same order of floating-point
+operations as the authors' simulator.
 
-A device has 1000 milli. A pod asks nothing, a share of one device, or k whole ones. Amounts are
-int64. Nodes stand in the order in which ties are won: row 0 wins them all.
+A device has 1000 milli-GPU. A pod requests no GPU, a share of one device, or k whole devices. Amounts are int64. Ties
+go to the lowest node row.
 
-Fragmentation is a sum over typical pods, and so a naive score costs devices * typical pods. It
-has a second form that costs a table look-up a device. Let W be the sum of the typical pods'
-counts and R a node's free milli. A free device of r milli is of use to a typical pod that asks
-one device of w <= r and c <= f CPU, so a node's fragmentation is, in integers,
+Fragmentation is a sum over typical pods, so a naive score costs O(devices * typical pods). An equivalent form costs
+one table lookup per device. Let W be the total count of typical pods, R a node's free milli-GPU and f its free CPU. A
+device with r free milli-GPU is usable by a typical single-device pod that requests at most r milli-GPU and f CPU. The
+node's fragmentation is then the integer
 
     W * R  -  sum over devices j of r_j * A[model, f, r_j]  -  1000 * E * B[model, f, E]
 
-A counts the typical pods of one device that fit f and r, B those of several that fit f and the
-E whole devices. In units of milli * W it is exact. A score is the integer part of a smooth
-function of the difference; only where that function is within NEAR of an integer could the
-rounding of the floating sums decide, and there they are computed in full.
+where A counts the typical single-device pods that fit f and r, and B counts the multi-device pods that fit f and the E
+idle devices. This is exact in units of milli-GPU * W. A score is the integer part of a smooth function of the change in
+fragmentation. Floating-point rounding can matter only if that function is within TOLERANCE of an integer, and then the
+floating-point sums are computed in full.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ import numpy.typing as npt
 from k8slab.kernels._numba.jit import borrowing_kernel as kernel
 from k8slab.kernels.arrays import Ints
 
-WHOLE = 1000  # milli of a device
-NEAR = 1e-6  # the sums' rounding moves a score by less than 1e-10
+WHOLE = 1000  # milli-GPU per device
+NEAR = 1e-6  # rounding in the sums changes a score by less than 1e-10
 
 RANDOM, DOT_PRODUCT, CLUSTERING, PACKING, BEST_FIT, FGD = range(6)
 CLASSES = ("q1_lack_both", "q2_lack_gpu", "q3_satisfied", "q4_lack_cpu", "xl_satisfied", "xr_lack_cpu", "no_access")
 
 
 class Nodes(NamedTuple):
-    """What is free on nodes of several devices. N nodes, D the most devices of one.
+    """The free resources of N nodes with at most D devices each.
 
-    cpu, memory : int64[N]        free mCPU, bytes
-    milli       : int64[N, D]     free milli of each device, 0 beyond the node's own
-    devices     : int64[N]        how many it has
-    model       : int64[N]
-    idle        : int64[N]        the sum of milli
-    whole       : int64[N]        how many devices are free altogether
-    tags        : int64[N, D + 1] its pods that share a device, that hold 1 device, 2 devices ...
-    kinds       : int64[N]        how many of the tags are above 0
+    cpu, memory   : int64[N]         free millicores and bytes
+    milli         : int64[N, D]      free milli-GPU of each device; 0 for devices that the node lacks
+    devices       : int64[N]         the number of devices
+    model         : int64[N]
+    idle          : int64[N]         the sum of `milli`
+    whole         : int64[N]         the number of completely free devices
+    tags          : int64[N, D + 1]  the number of pods that share a device, hold one device, hold two, and so on
+    distinct_tags : int64[N]         the number of nonzero tags
     """
 
     cpu: Ints
@@ -62,12 +62,12 @@ class Nodes(NamedTuple):
 
 
 class Shapes(NamedTuple):
-    """What pods ask, memory apart. S shapes, G models.
+    """The requests of S pod shapes, excluding memory. G GPU models.
 
-    cpu     : int64[S]    mCPU
-    milli   : int64[S]    of each device, 0 if it asks none; 1000 if it asks several
-    devices : int64[S]    how many
-    accepts : bool[S, G]  models
+    cpu     : int64[S]    millicores
+    milli   : int64[S]    milli-GPU per device: 0 without a GPU, 1000 for several devices
+    devices : int64[S]    the number of devices
+    accepts : bool[S, G]  the accepted models
     """
 
     cpu: Ints
@@ -77,16 +77,16 @@ class Shapes(NamedTuple):
 
 
 class Typical(NamedTuple):
-    """The workload that fragmentation is measured against: T shapes and their weights; see the module.
+    """The T weighted pod shapes against which fragmentation is measured. See the module docstring.
 
-    shapes    : what they ask
-    weight    : float64[T]            share of the pods; sums to 1
-    number    : int64[T]              the same as a count of pods
-    total     : int64                 W
-    cpu_steps : int64[C]              their distinct mCPU, rising
-    step      : int64[1001]           how many distinct w a device of so many milli reaches
-    single    : int64[G, C + 1, L+1]  A, by model, steps of CPU and of milli reached
-    several   : int64[G, C + 1, D+1]  B, by model, steps of CPU and whole devices
+    shapes    : their requests
+    weight    : float64[T]              each shape's share of the pods; sums to 1
+    number    : int64[T]                each shape's number of pods
+    total     : int64                   W
+    cpu_steps : int64[C]                the distinct CPU requests, ascending
+    step      : int64[1001]             by free milli-GPU: the number of distinct GPU requests that fit
+    single    : int64[G, C + 1, L + 1]  A, by model, CPU step and milli-GPU step
+    several   : int64[G, C + 1, D + 1]  B, by model, CPU step and number of idle devices
     """
 
     shapes: Shapes
@@ -100,18 +100,18 @@ class Typical(NamedTuple):
 
 
 class Largest(NamedTuple):
-    """The largest node, which scores are in parts of: mCPU, and milli of all its devices. No node may be larger."""
+    """The millicores and total milli-GPU that scores are normalized by. No node may be larger."""
 
     cpu: int
     milli: int
 
 
 class Placed(NamedTuple):
-    """What became of P pods.
+    """The result of placing P pods.
 
-    node       : int64[P]  row, -1 where none could hold the pod
-    devices    : int64[P]  bits
-    fragmented : int64[P]  the cluster's fragmentation after each pod, in milli * Typical.total
+    node       : int64[P]  the node row, or -1 if the pod is unschedulable
+    devices    : int64[P]  a bit mask of the allocated devices
+    fragmented : int64[P]  the cluster's fragmentation after each pod, in milli-GPU * W
     """
 
     node: Ints
@@ -120,16 +120,16 @@ class Placed(NamedTuple):
 
 
 class Scratch(NamedTuple):
-    """Room that kernels work in.
+    """Scratch buffers and the score cache.
 
-    milli   : int64[D]     a node's devices as they would be
+    milli   : int64[D]     one node's free milli-GPU in a trial placement
     classes : float64[7]   one sum for each of CLASSES
-    before  : int64[N]     fragmentation as it is, in milli * Typical.total
-    keys    : int32[S, N]  score * N + (N - 1 - row), -1 where the pod can't be: the highest is the best score
-                           and, of equals, the lowest row
-    seen    : int64[S]     how many changes of nodes a shape's keys know of, -1 if it has none yet
-    journal : int64[P]     nodes as they changed
-    last    : int64[N]     where a node stands last in the journal
+    before  : int64[N]     each node's current fragmentation, in milli-GPU * W
+    keys    : int32[S, N]  score * N + (N - 1 - row), or -1 if infeasible. The maximum is the lowest row with the best
+        score
+    seen    : int64[S]     the number of journal entries that a shape's keys reflect; -1 before its first use
+    journal : int64[P]     the nodes that changed, in order
+    last    : int64[N]     each node's last position in the journal
     """
 
     milli: Ints
@@ -142,7 +142,7 @@ class Scratch(NamedTuple):
 
 
 def idle_nodes(cpu: Ints, memory: Ints, devices: Ints, model: Ints, most: int) -> Nodes:
-    """Nodes whose devices are all free. cpu, memory, devices, model : int64[N]; most : D, at least 1"""
+    """Return nodes with all devices free. cpu, memory, devices, model : int64[N]; max_devices : D >= 1"""
     milli = np.where(np.arange(most) < devices[:, None], WHOLE, 0).astype(np.int64)
     tags = np.zeros((len(devices), most + 1), dtype=np.int64)
     kinds = np.zeros(len(devices), dtype=np.int64)
@@ -150,7 +150,7 @@ def idle_nodes(cpu: Ints, memory: Ints, devices: Ints, model: Ints, most: int) -
 
 
 def scratch_for(nodes: Nodes, shapes: Shapes, pods: int) -> Scratch:
-    """Room for placing so many pods."""
+    """Allocate the buffers for placing `pods` pods."""
     count, most = nodes.milli.shape
     kinds = len(shapes.cpu)
     return Scratch(
@@ -169,15 +169,14 @@ def scratch_for(nodes: Nodes, shapes: Shapes, pods: int) -> Scratch:
 
 @kernel
 def fragment(cpu, milli, devices, model, typical, classes):
-    """The milli of one node by what keeps typical pods from them. Fills `classes`, returns all but q3.
+    """Classify a node's free milli-GPU into `classes`, and return its fragmentation: the sum of all but q3.
 
-    cpu     : int64     free mCPU
-    milli   : int64[D]  free milli of each device
-    classes : float64[7], see CLASSES; expected milli, in the order of summation of the authors' code
+    cpu     : int64       free millicores
+    milli   : int64[D]    free milli-GPU of each device
+    classes : float64[7]  output, see CLASSES: expected milli-GPU, summed in the same order as in the authors' code
 
-    §3.1 of the paper: idle milli are a fragment to a pod that can't use them. To a pod without
-    GPU all are; else to a pod that the node can't hold all are, and to one that it can hold
-    those on devices too full for it.
+    Section 3.1 of the paper: free GPU capacity is a fragment for a pod that cannot use it. That is all of it if the pod
+    requests no GPU or does not fit the node. Otherwise it is the capacity on the devices that are too full for the pod.
     """
     classes[:] = 0.0
     idle = 0
@@ -214,7 +213,7 @@ def fragment(cpu, milli, devices, model, typical, classes):
 
 @kernel
 def _steps(values, amount):
-    """How many of the rising values are at most `amount`."""
+    """Return how many of the ascending `values` are at most `amount`."""
     low, high = 0, values.shape[0]
     while low < high:
         middle = (low + high) >> 1
@@ -227,7 +226,7 @@ def _steps(values, amount):
 
 @kernel
 def _of_use(nodes, i, step, typical):
-    """int: milli * W of node i that are of use, with as much CPU as `step` says: W * R less fragmentation."""
+    """Return the usable milli-GPU * W of node i at CPU step `step`: W * R minus the fragmentation."""
     model = nodes.model[i]
     useful = 0
     for j in range(nodes.devices[i]):
@@ -239,17 +238,17 @@ def _of_use(nodes, i, step, typical):
 
 @kernel
 def fragment_exactly(nodes, i, typical):
-    """int: the fragmentation of node i in milli * W, see the module."""
+    """Return the fragmentation of node i as an integer, in milli-GPU * W."""
     step = _steps(typical.cpu_steps, nodes.cpu[i])
     return typical.total * nodes.idle[i] - _of_use(nodes, i, step, typical)
 
 
-# -- which devices ----------------------------------------------------------------
+# -- Device selection -------------------------------------------------------------
 
 
 @kernel
 def fullest_device(nodes, i, want):
-    """The device of node i with least left that still has `want` milli, the first of equals; -1 if none has."""
+    """Return the first of the fullest devices of node i that have `request` milli-GPU free, or -1."""
     best = -1
     for j in range(nodes.devices[i]):
         if nodes.milli[i, j] >= want and (best < 0 or nodes.milli[i, j] < nodes.milli[i, best]):
@@ -259,7 +258,7 @@ def fullest_device(nodes, i, want):
 
 @kernel
 def has_devices(nodes, i, shapes, s):
-    """Whether node i has devices free for a pod of shape s, of a model that it accepts."""
+    """Return whether node i has free devices of an accepted model for a pod of shape s."""
     count = shapes.devices[s]
     if count == 0:
         return True
@@ -272,13 +271,13 @@ def has_devices(nodes, i, shapes, s):
 
 @kernel
 def fits(nodes, i, shapes, s):
-    """Whether node i can hold a pod of shape s, memory apart."""
+    """Return whether a pod of shape s fits node i, ignoring memory."""
     return nodes.cpu[i] >= shapes.cpu[s] and has_devices(nodes, i, shapes, s)
 
 
 @kernel
 def first_whole_devices(nodes, i, count):
-    """The bits of the first `count` devices of node i that are free altogether."""
+    """Return a bit mask of the first `count` idle devices of node i."""
     taken = 0
     for j in range(nodes.devices[i]):
         if count > 0 and nodes.milli[i, j] == WHOLE:
@@ -292,21 +291,21 @@ def first_whole_devices(nodes, i, count):
 
 @kernel
 def dot_product(free_cpu, free_milli, cpu, milli, largest):
-    """0 .. 100: higher where free and asked amounts, in parts of the largest node, have the smaller product."""
+    """Score 0..100: higher for a smaller dot product of free and requested amounts, relative to `largest`."""
     product = (free_cpu / largest.cpu) * (cpu / largest.cpu) + (free_milli / largest.milli) * (milli / largest.milli)
     return int(100.0 * (1.0 - product / 2.0))
 
 
 @kernel
 def best_fit(free_cpu, free_milli, cpu, milli, largest):
-    """0 .. 100: higher where less is left, in parts of the largest node. Rescaling can't change which is best."""
+    """Score 0..100: higher for less remaining capacity, relative to `largest`. Rescaling keeps the best node."""
     left = ((free_cpu - cpu) / largest.cpu) * 0.5 + ((free_milli - milli) / largest.milli) * 0.5
     return int((1.0 - left) * 100.0)
 
 
 @kernel
 def gpu_clustering(nodes, i, milli, count, largest):
-    """0 .. 100: higher among pods of the same tag, alone with them best; then the fuller node. 0 without GPU."""
+    """Score 0..100: prefer nodes with only the pod's tag, then those with it, then fuller ones. 0 without GPU."""
     if count == 0:
         return 0
     full = 25 * (largest.milli - nodes.idle[i]) // largest.milli
@@ -317,7 +316,7 @@ def gpu_clustering(nodes, i, milli, count, largest):
 
 @kernel
 def gpu_packing(nodes, i, milli, count):
-    """0 .. 100: first devices in use, then nodes in use, then idle nodes. 0 without GPU."""
+    """Score 0..100: prefer used devices, then used nodes, then idle nodes. 0 for a pod without GPU."""
     whole = nodes.whole[i]
     if count == 0:
         return 0
@@ -325,7 +324,7 @@ def gpu_packing(nodes, i, milli, count):
         return max(33 - whole, whole)
     if milli == WHOLE:
         return max(50 - count, 33)
-    # Of one device nothing but its free milli enters, and with least left it is the first in ascending order.
+    # Only the device's free milli-GPU matters, and the fullest device comes first in ascending order.
     left = nodes.milli[i, fullest_device(nodes, i, milli)]
     if left == WHOLE:
         return 49
@@ -334,13 +333,13 @@ def gpu_packing(nodes, i, milli, count):
 
 @kernel
 def _sigmoid_score(gain):
-    """0 .. 100, not yet cut to an integer. gain : expected fragmentation that goes, in devices."""
+    """Return the score 0..100 before truncation. gain : the reduction in expected fragmentation, in devices"""
     return 100.0 * (1.0 / (1.0 + np.exp(-gain)))
 
 
 @kernel
 def _fgd_in_full(nodes, i, shapes, s, device, typical, scratch):
-    """The score of `_fgd_device` and `_fgd_whole` by the floating sums. device : -1 for the first whole ones."""
+    """Return the FGD score from the floating-point sums. device : -1 for the first idle devices"""
     devices, model = nodes.devices[i], nodes.model[i]
     milli = scratch.milli
     left = shapes.devices[s] if device < 0 else 0
@@ -359,7 +358,7 @@ def _fgd_in_full(nodes, i, shapes, s, device, typical, scratch):
 
 @kernel
 def _fgd_score(gain, nodes, i, shapes, s, device, typical, scratch):
-    """0 .. 100 from the exact gain (milli * W), by the floating sums where they could decide."""
+    """Return the score 0..100 for an exact gain (milli-GPU * W), using floating point where rounding matters."""
     score = _sigmoid_score(gain / (1000.0 * typical.total))
     if abs(score - np.rint(score)) < NEAR:
         return _fgd_in_full(nodes, i, shapes, s, device, typical, scratch)
@@ -368,12 +367,12 @@ def _fgd_score(gain, nodes, i, shapes, s, device, typical, scratch):
 
 @kernel
 def fgd(nodes, i, before, shapes, s, typical, scratch):
-    """Score 0 .. 100 of node i for a pod of shape s, and the device where it shares one (-1 else).
+    """Return the score 0..100 of node i for a pod of shape s, and the device to share (or -1).
 
-    before : int, fragment_exactly of the node as it is
+    before : int  the node's current `fragment_exactly`
 
-    Fragmentation gradient descent (§4.2 of the paper): how little the cluster's fragmentation
-    grows. For a share, the best of the devices that have it, the first of equals.
+    Fragmentation gradient descent (section 4.2 of the paper) prefers the smallest increase in fragmentation. A pod that
+    shares a device gets the first of the best-scoring devices.
     """
     step = _steps(typical.cpu_steps, nodes.cpu[i] - shapes.cpu[s])
     useful = _of_use(nodes, i, step, typical)
@@ -404,7 +403,7 @@ def fgd(nodes, i, before, shapes, s, typical, scratch):
 
 @kernel
 def _stands_before(nodes, i, j):
-    """Whether an earlier device of node i has as much left: what holds for it holds for this one."""
+    """Return whether an earlier device of node i has the same free amount, and thus the same score."""
     other = 0
     while nodes.milli[i, other] != nodes.milli[i, j]:
         other += 1
@@ -413,7 +412,7 @@ def _stands_before(nodes, i, j):
 
 @kernel
 def score_node(policy, nodes, i, before, shapes, s, typical, largest, scratch):
-    """0 .. 100, or -1 if node i can't hold a pod of shape s (memory apart). before : as in `fgd`."""
+    """Return the score 0..100, or -1 if shape s does not fit node i, ignoring memory. before : see `fgd`"""
     if not fits(nodes, i, shapes, s):
         return -1
     cpu, milli, count = shapes.cpu[s], shapes.milli[s], shapes.devices[s]
@@ -432,21 +431,22 @@ def score_node(policy, nodes, i, before, shapes, s, typical, largest, scratch):
 
 @kernel
 def judge_nodes(policy, nodes, shapes, s, typical, largest, scratch, free, score):
-    """All nodes for a pod of shape s: bool[N] whether they have devices free, int64[N] the score, 0 where it can't be.
+    """Evaluate all nodes for a pod of shape s. `scratch.before` must hold every node's fragmentation.
 
-    scratch.before : must hold fragment_exactly of every node
+    free  : bool[N]   output: whether the node has free devices for the pod
+    score : int64[N]  output; 0 for infeasible nodes
     """
     for i in range(score.shape[0]):
         free[i] = has_devices(nodes, i, shapes, s)
         score[i] = max(score_node(policy, nodes, i, scratch.before[i], shapes, s, typical, largest, scratch), 0)
 
 
-# -- choosing and taking ----------------------------------------------------------------
+# -- Node selection and allocation ------------------------------------------------------
 
 
 @kernel
 def _best(keys, free_memory, memory):
-    """The node of the highest key that has the memory, -1 if there is none. keys : int32[N], see Scratch."""
+    """Return the node with the highest key among those with enough memory, or -1. keys : int32[N]"""
     highest = np.int32(-1)
     for i in range(keys.shape[0]):
         highest = max(highest, keys[i])
@@ -465,7 +465,7 @@ def _best(keys, free_memory, memory):
 
 @kernel
 def _go_intn(words, cursors, n):
-    """Go's rand.Intn, as GoRandom.intn. words : uint64[607], cursors : int64[2], both moved on."""
+    """Go's rand.Intn, equal to GoRandom.intn. Advances words, uint64[607], and cursors, int64[2]."""
     most = (1 << 31) - 1 - (1 << 31) % n
     while True:
         for cursor in range(2):
@@ -480,7 +480,7 @@ def _go_intn(words, cursors, n):
 
 @kernel
 def _any(keys, free_memory, memory, words, cursors):
-    """A node that can hold the pod, each as likely; -1 if there is none."""
+    """Return a uniformly random feasible node, or -1."""
     feasible = 0
     for i in range(keys.shape[0]):
         feasible += keys[i] >= 0 and free_memory[i] >= memory
@@ -497,7 +497,7 @@ def _any(keys, free_memory, memory, words, cursors):
 
 @kernel
 def _any_device(nodes, i, want, words, cursors):
-    """A device of node i that has `want` milli, each as likely: the n-th replaces the choice with chance 1/n."""
+    """Return a uniformly random device of node i with `request` milli-GPU free, by reservoir sampling."""
     device, seen = -1, 0
     for j in range(nodes.devices[i]):
         if nodes.milli[i, j] >= want:
@@ -509,7 +509,7 @@ def _any_device(nodes, i, want, words, cursors):
 
 @kernel
 def choose_devices(policy, nodes, i, before, shapes, s, typical, scratch, words, cursors):
-    """The bits of the devices of node i that a pod of shape s takes; 0 if it asks none."""
+    """Return a bit mask of the devices of node i to allocate to a pod of shape s; 0 if it requests none."""
     want = shapes.milli[s]
     if want == 0:
         return 0
@@ -524,7 +524,7 @@ def choose_devices(policy, nodes, i, before, shapes, s, typical, scratch, words,
 
 @kernel
 def take(nodes, i, shapes, s, memory, devices):
-    """Put a pod of shape s with so much memory on the devices (bits) of node i."""
+    """Allocate CPU, memory and the `devices` (a bit mask) of node i to a pod of shape s."""
     nodes.cpu[i] -= shapes.cpu[s]
     nodes.memory[i] -= memory
     if devices == 0:
@@ -542,15 +542,15 @@ def take(nodes, i, shapes, s, memory, devices):
 
 @kernel
 def place(policy, nodes, shapes, pod_shape, pod_memory, typical, largest, scratch, words, cursors, placed):
-    """Place pods one by one; none leaves. Changes `nodes`, fills `placed`.
+    """Place pods in arrival order, without departures. Updates `nodes` and fills `placed`.
 
-    policy     : RANDOM .. FGD
-    pod_shape  : int64[P], pod_memory : int64[P] bytes, in order of arrival
-    scratch    : scratch_for(...), fresh
-    words      : uint64[607] and cursors : int64[2], the state of GoRandom, for RANDOM
+    policy         : RANDOM .. FGD
+    pod_shape      : int64[P]
+    pod_memory     : int64[P]  bytes
+    scratch        : unused buffers from `scratch_for`
+    words, cursors : uint64[607], int64[2]  the GoRandom state, for RANDOM
 
-    A placement changes one node, and a shape scores changed nodes again when it is next asked for: each
-    changed node once, however often it changed in between.
+    Scores are cached by shape. When a shape is next used, each node that changed in the meantime is rescored once.
     """
     changes, total = 0, 0
     for i in range(nodes.cpu.shape[0]):
@@ -580,7 +580,7 @@ def place(policy, nodes, shapes, pod_shape, pod_memory, typical, largest, scratc
 
 @kernel
 def _catch_up(policy, nodes, shapes, s, typical, largest, scratch, changes):
-    """Score for shape s the nodes that have changed since it was last asked for; all, the first time."""
+    """Rescore the nodes that changed since shape s was last used, or all nodes on its first use."""
     count = nodes.cpu.shape[0]
     known = scratch.seen[s]
     for e in range(count if known < 0 else changes - known):

@@ -5,7 +5,7 @@ devices if it has any, and otherwise the most that is free on one device. `domai
 NumPy reference (`request_limits`, `default_allocation`).
 
 N nodes, D devices per node, C request classes, P pods. Functions that take `gpus` accept None, for
-which numba compiles them to nothing.
+which Numba compiles them to nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Gpus(NamedTuple):
     free  : int64[N, D]  free units of each device
     size  : int64[N]     units per device; negative if the node's devices are not tracked
     limit : float64[N]   the largest request that fits
-    want  : float64[C]   the request of each class
+    request : float64[C]  the request of each class
     held  : int64[P, D]  units allocated to each pod
     """
 
@@ -47,7 +47,7 @@ def request_limit(free: Ints, size: int) -> float:
 
 @borrowing_kernel
 def allocate(free: Ints, want: int, held: Ints) -> None:
-    """Move `want` units from `free` to `held`, both int64[D].
+    """Move `request` units from `free` to `held`, both int64[D].
 
     The request goes to the fullest device that can hold it, or else fills the emptiest devices in turn.
     """
@@ -71,7 +71,7 @@ def allocate(free: Ints, want: int, held: Ints) -> None:
 
 @borrowing_kernel
 def allocate_all(free: Ints, pods: Ints, node_rows: Ints, wants: Ints, held: Ints) -> None:
-    """Allocate devices to pods in order. free : int64[N, D]; wants : int64[P]; held : int64[P, D]"""
+    """Allocate devices to pods in order. free : int64[N, D]; requests : int64[P]; held : int64[P, D]"""
     for i in range(pods.shape[0]):
         allocate(free[node_rows[i]], wants[pods[i]], held[pods[i]])
 

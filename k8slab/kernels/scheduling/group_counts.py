@@ -1,4 +1,7 @@
-"""Counting pods by topology domain, and marking the nodes where that breaks a group up; see kernels.scheduling.group_forest."""
+"""Topology counters for the groups path, and the marks that take single nodes out of their group.
+
+See `group_forest` for groups, marked nodes and cells.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from k8slab.kernels.arrays import Ints
 from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints32, Scores, raise_class, raise_row
 from k8slab.kernels.scheduling.inter_pod import AWAY, GAINS
 
-# Columns of Marks.kins, entries, cells, counters and classes.
+# Columns of Marks.selectors, entries, cells, counters and classes.
 START, LISTED, CELLS, SCORES, AMOUNTS, READS, CLASSES = range(7)
 NODE, KIN, CELL, AFTER = range(4)
 MANY, ALIKE = range(2)
@@ -21,32 +24,33 @@ _NONE_SEEN = 2**31 - 1
 
 
 class Marks(NamedTuple):
-    """The nodes that kins look at by themselves, and what makes a node one of them.
+    """The marked nodes of each selector class, and the indexes that maintain them.
 
-    Tables have few columns rather than these many arrays: to compile a call takes as long as it has arrays.
+    Related values are columns of one table, because the compile time of a call grows with its number of arrays.
 
-    kins : int64[K + 1, 7]
-        START, LISTED  kin k's entries are entries[START : START + LISTED] and never move; the next kin's
-                       START is the end of the room for them
-        CELLS          its cells are cells[START : START + CELLS]
-        SCORES         what the node of its i-th entry scores for its j-th class, -1 where it doesn't fit,
-                       is score[SCORES + j * room + i]
-        AMOUNTS        what the nodes of a cell hold of the w-th of the W things that it asks about is
-                       amount[AMOUNTS + W * cell + w]
-        READS          these are read[READS : the next kin's READS], counter and layout of each
-        CLASSES        its classes are classes[CLASSES : the next kin's CLASSES, CLASS]
-    entries  : int32[E, 4]  NODE; KIN; CELL among its kin's, -1 while the node is barred; AFTER, the node's
-               next entry, -1 for none
-    head     : int32[N]     a node's first entry, -1 for none
-    cells    : int32[E, 2]  MANY, how many entries are in it, 0 if it is free for others; ALIKE, their group
-    score    : as Forest.best; amount : int64[.]; read : int64[., 2]
-    column   : int64[.]     for a row of Relations.rows: which of its kin's reads it is, -1 if it makes groups
-    classes  : int64[C, 2]  CLASS, by kin; RANK of class c among its kin's, by c
-    reader   : int64[., 2]  kin and layout of who reads a counter host by host: a counter's from READERS on
-    counters : int64[T + 1, 4]  READERS; LOWEST amount over the domains that are seen and how many have it,
-               LOWEST_AT, kept where TRACKED is 1: for hard spread constraints
-    member_first, member_start, member : nodes in a slot of a layout l that is read host by host:
-               member[member_start[m] : member_start[m + 1]] with m = member_first[l] + slot
+    selectors : int64[K + 1, 7]  by selector class; a range without a length ends where the next class's range starts
+        START, LISTED  its entries are entries[START : START + LISTED] and never move; the next START bounds the
+        capacity CELLS          its cells are cells[START : START + CELLS]
+        SCORES         score[SCORES + j * capacity + i] is the score of entry i for pod class j; -1 if infeasible
+        CELL_COUNTS    cell_counts[CELL_COUNTS + W * cell + w] is the cell's value of read w, out of W reads
+        READS          the start of its reads in `read`
+        CLASSES        the start of its pod classes in classes[:, CLASS]
+    entries     : int32[E, 4]  NODE; SELECTOR; CELL within the selector class, -1 while the node is excluded; NEXT_ENTRY
+                  of the same node, or -1
+    head        : int32[N]     each node's first entry, or -1
+    cells       : int32[E, 2]  CELL_SIZE, the number of entries (0 if the cell can be reused); CELL_GROUP, their group
+    score       : the same dtype as Forest.best
+    cell_counts : int64[.]
+    read        : int64[., 2]  the counter and layout of each fine-grained read
+    column      : int64[.]     by row of the inter-pod tables: its index among the class's reads, or -1 if it defines
+        groups
+    classes     : int64[C, 2]  CLASS: pod classes sorted by selector class; RANK of pod class c within its selector
+        class
+    reader      : int64[., 2]  the selector class and layout of each fine-grained read, sorted by counter
+    counters    : int64[T + 1, 4]  READERS, the start in `reader`; MIN_COUNT over the eligible domains; DOMAINS_AT_MIN;
+                  TRACKED, 1 if a hard spread constraint needs the two previous columns
+    member_first, member_start, member : the nodes in a slot of a fine-grained layout l are
+                  member[member_start[m] : member_start[m + 1]], where m = member_first[l] + slot
     """
 
     kins: Ints
@@ -70,9 +74,9 @@ class Marks(NamedTuple):
 
 @borrowing_kernel
 def count(kin, node, forest, marks, load, relations):
-    """Count a pod of a kin that goes to a node, and mark the nodes for those that ask for such pods.
+    """Count a pod that is bound to a node, and mark the affected nodes for the classes that select the pod.
 
-    The node's own row is to be renewed after that: its new marks aren't carried up.
+    The node's own marks are not propagated, so the caller must call `update_leaf` for it afterward.
     """
     amounts, rows, start = load.amounts, relations.rows, relations.start
     for j in range(start[GAINS, kin], start[GAINS, kin + 1]):
@@ -96,7 +100,7 @@ def count(kin, node, forest, marks, load, relations):
 
 @borrowing_kernel
 def find_lowest(counter, marks, load, relations):
-    """The smallest amount of a counter over the domains that are seen, and how many have it."""
+    """Recompute a counter's minimum over the eligible domains, and the number of domains that have it."""
     first, size = relations.counter[counter, 1], relations.counter[counter, 2]
     lowest, there = np.int64(_NONE_SEEN), 0
     for at in range(first + 1, first + 1 + size):
@@ -112,7 +116,7 @@ def find_lowest(counter, marks, load, relations):
 
 @borrowing_kernel
 def mark_domain(counter, slot, last, forest, marks, load, relations):
-    """Mark the nodes of a domain for all who read a counter host by host; node `last` isn't carried up."""
+    """Mark a domain's nodes for each fine-grained reader of a counter. Node `deferred` is not propagated."""
     for k in range(marks.counters[counter, READERS], marks.counters[counter + 1, READERS]):
         kin, domain = marks.reader[k, 0], marks.member_first[marks.reader[k, 1]] + slot
         for m in range(marks.member_start[domain], marks.member_start[domain + 1]):
@@ -122,7 +126,7 @@ def mark_domain(counter, slot, last, forest, marks, load, relations):
 
 @borrowing_kernel
 def _mark(node, kin, carried, forest, marks, load, relations):
-    """Bar a node for a kin, or put it into the cell of those that hold as much as it does."""
+    """Exclude a node for a selector class, or move it to the cell of the nodes with the same counts."""
     entry = _entry_of(node, kin, marks)
     if _is_barred(node, kin, marks, load, relations):
         if entry >= 0:
@@ -147,7 +151,7 @@ def _mark(node, kin, carried, forest, marks, load, relations):
 
 @borrowing_kernel
 def _entry_of(node, kin, marks):
-    """A node's entry in a kin's list, -1 if there is none."""
+    """Return a node's entry in the list of a selector class, or -1."""
     entry = np.int64(marks.head[node])
     while entry >= 0 and marks.entries[entry, KIN] != kin:
         entry = np.int64(marks.entries[entry, AFTER])
@@ -156,7 +160,7 @@ def _entry_of(node, kin, marks):
 
 @borrowing_kernel
 def _new_entry(node, kin, forest, marks):
-    """Put a node into a kin's list. One that was barred fits nowhere until it is renewed."""
+    """Add a node to the list of a selector class. A previously excluded node is infeasible until it is rescored."""
     start = marks.kins[kin, START]
     place, room = marks.kins[kin, LISTED], marks.kins[kin + 1, START] - start
     entry = start + place
@@ -180,7 +184,7 @@ def _leave_cell(entry, kin, marks):
 
 @borrowing_kernel
 def _cell_of(node, kin, forest, marks, load, relations):
-    """The kin's cell of a node as it is, made if it isn't there."""
+    """Return the cell that matches a node's group and current counts, creating it if necessary."""
     start, first, group = marks.kins[kin, START], marks.kins[kin, READS], forest.place[node, GROUP]
     width = marks.kins[kin + 1, READS] - first
     free = marks.kins[kin, CELLS]
@@ -209,7 +213,7 @@ def _amount(counter, layout, node, load, relations):
 
 @borrowing_kernel
 def _is_barred(node, kin, marks, load, relations):
-    """Whether a pod that a kin must not be near is in a domain of the node that is no part of its group."""
+    """Return whether a fine-grained anti-affinity term of a selector class excludes the node."""
     for j in range(relations.start[AWAY, kin], relations.start[AWAY, kin + 1]):
         if marks.column[j] >= 0 and _amount(relations.rows[j, 0], relations.rows[j, 1], node, load, relations) > 0:
             return True
@@ -218,7 +222,7 @@ def _is_barred(node, kin, marks, load, relations):
 
 @borrowing_kernel
 def mark_all(forest, marks, load, relations):
-    """Mark the nodes where pods are already, in a forest whose leaves are filled and nothing else."""
+    """Mark nodes for the pods that are already bound. Only the leaves of the forest need to be filled."""
     for counter in range(relations.counter.shape[0]):
         if marks.counters[counter, TRACKED]:
             find_lowest(counter, marks, load, relations)
@@ -231,7 +235,7 @@ def mark_all(forest, marks, load, relations):
 
 @borrowing_kernel
 def renew(node, forest, marks, scratch):
-    """Write scratch's VALUE, a node's scores, into its leaf and its entries, and carry it up."""
+    """Write a node's scores from the scratch row VALUE to its leaf and its entries, and propagate them."""
     leaf, group, value = forest.place[node, LEAF], forest.place[node, GROUP], scratch.values[VALUE]
     row, fits = forest.best[leaf], forest.fits[group]
     for c in range(value.shape[0]):

@@ -1,18 +1,22 @@
-"""Scores of all nodes for all classes of pods, under one max-tree a group of nodes; and nodes that stand apart.
+"""One max-tree of node scores per node group, for policies that normalize scores across nodes.
 
-What brings a score to 0..100 looks at all feasible nodes, but only at few things about each: its
-zone, its taints. Nodes alike in these are a group, and of a group only the best for a class matters.
-What pods ask host by host breaks groups up again, but only where such pods are: those nodes are
-marked for the kin of pods that asks, and the group's tree passes them over. A marked node is in the
-kin's list, or it is barred, as no pod of the kin may go there. In the list, nodes of one group that
-hold as many of the pods that the kin asks about are a cell: another group, as small as it may be.
+Normalization depends on all feasible nodes, but only on a few attributes of each, such as its zone and taints. Nodes
+that agree in these attributes form a group, and only the best node of a group can win for a pod class.
 
-A leaf of a tree, of a class and a node:
-    s >= 0    the node fits and has this score before anything is normalised
-    -1        it doesn't fit
-    -2        it is marked
+Fine-grained constraints, such as anti-affinity by hostname, distinguish nodes within a group, but only where matching
+pods run. Those nodes are marked for the selector class that has the constraint, and the group's tree skips them. A
+marked node is either excluded, because no pod of the class may use it, or is in the class's list. Listed nodes of one
+group with equal counts of matching pods form a cell, which acts as another small group.
 
-Everywhere: C classes, K kins of pods, G groups, N nodes, R resources, T counters, L layouts.
+A leaf holds, for one pod class and one node:
+
+    s >= 0    the node is feasible, with score s before normalization
+    -1        the node is infeasible
+    -2        the node is marked
+
+A lookup costs O(groups + listed nodes + log N), and rescoring a node costs O(C log N).
+
+C pod classes, K selector classes, G groups, N nodes, R resources, T counters, L layouts.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ from k8slab.kernels.scheduling.scan import ALLOWED_ROW, BONUS_ROW, HELD, PORTS_K
 from k8slab.kernels.scheduling.scores import Asked, score_pairs
 
 FANOUT = 8
-# Columns of Forest.shape and place, rows of Scratch.amounts, columns, values, candidates and scores.
+# Columns of Forest.shape and position, then rows of GroupScratch.amounts, columns, values, candidates and scores.
 LEVELS, SIZE = range(2)
 LEAF, GROUP = range(2)
 CAN, USED, HELD_USED, NONZERO_USED = range(4)
@@ -40,21 +44,21 @@ WHO, OF_GROUP, OF_CELL, COUNT, BASE, SLOT = range(6)
 RAW, SCORE = range(2)
 
 Ints32 = npt.NDArray[np.int32]
-Scores = npt.NDArray[Any]  # int16, or int32 where the scores are large
+Scores = npt.NDArray[Any]  # int16, or int32 for large scores
 
 
 class Forest(NamedTuple):
-    """The trees, their leaves before all that is above.
+    """The trees of all groups. All leaf rows come before all inner rows.
 
-    best   : int16 or int32 [., C]  leaves as above; above them the best of eight, -1 for none
-    ties   : int32[., C]  above the leaves: how many leaves have that best; no rows where ties aren't drawn
-    fits   : int32[G, C]  how many unmarked nodes of a group fit
-    offset : int64[G, levels]  first row of each level of a group's tree
-    shape  : int64[G, 2]  LEVELS of its tree, SIZE: its nodes
-    place  : int64[N, 2]  LEAF and GROUP of each node
-    node   : int64[leaves]  the node of each leaf, rising within a group
-    leaves : how many rows are leaves
-    fanout : FANOUT; a number that LLVM knows makes it write out each loop over a family eight times
+    best     : int16 or int32 [., C]  leaves as in the module docstring; inner rows hold the maximum of eight, or -1
+    ties     : int32[., C]       by inner row: the number of leaves with its maximum; empty unless ties are random
+    fits     : int32[G, C]       the number of unmarked feasible nodes in each group
+    offset   : int64[G, levels]  the first row of each level of each tree
+    shape    : int64[G, 2]       LEVELS of the tree, and SIZE, its number of nodes
+    position : int64[N, 2]       LEAF and GROUP of each node
+    node     : int64[leaves]     the node of each leaf, ascending within a group
+    leaves   : the number of leaf rows
+    fanout   : FANOUT as a run-time value, because LLVM would unroll every loop over siblings if it were a constant
     """
 
     best: Scores
@@ -69,17 +73,15 @@ class Forest(NamedTuple):
 
 
 class Rows(NamedTuple):
-    """What a node's row of scores is made of; S shapes are classes that ask for equal amounts.
+    """The inputs from which leaf rows are computed. Classes with equal amounts share one of S shapes.
 
-    allocatable : float64[R, N]
-    shape   : int64[C]
-    amount  : float64[4, R, S]  as Classes.amount, by shape
-    checked : bool[R]
-    adjusted: whether nodes and pods count for anything but requests
-    weights : float64[1 or 2, 4]  as Pair.weight: of use and balance, in two rows where these count other amounts
-    key     : int64[KEYS, C]  as Classes.key
-    allowed : bool[N, .], bonus : float64[N, .]  as Sites', a node's side by side
-    ported  : int64[.]  the classes whose pods ask for host ports
+    allocatable  : float64[R, N]
+    shape        : int64[C]
+    amount       : float64[4, R, S]    as in `scan.PodClasses`, by shape
+    checked, adjusted, key : as in `scan.PodClasses`
+    weights      : float64[1 or 2, 4]  fused scorer weights; two rows if allocation and balance use different amounts
+    allowed, bonus : bool[N, .], float64[N, .]  as in `scan.StaticTables`, transposed
+    port_classes : int64[.]            the classes that request host ports
     """
 
     allocatable: Floats
@@ -95,13 +97,15 @@ class Rows(NamedTuple):
 
 
 class Scratch(NamedTuple):
-    """Room to work in.
+    """Scratch buffers of the groups path.
 
-    amounts : float64[4, R, S]  CAN, USED, HELD_USED, NONZERO_USED, as Asked
-    columns : float64[3, S]     PART, TOTAL, ROOM; points : int32[S]
-    values  : [2, C] as Forest.best  VALUE: a node's scores, MOST; ties : int32[C]
-    candidates, scores : int64[6, M], float64[2, M]  see kernels.scheduling.group_placement
-    seen    : bool[.]  all False
+    amounts : float64[4, R, S]  CAPACITY, USED, HELD_USED, NONZERO_USED; see `scores.ScoreInputs`
+    columns : float64[3, S]     PART, TOTAL, HEADROOM
+    encoded : int32[S]
+    values  : [2, C]            VALUE, a node's scores, and MAXIMUM; the same dtype as Forest.best
+    ties    : int32[C]
+    candidates, scores : int64[6, M], float64[2, M]  see `group_placement`
+    seen    : bool[.]           all False
     """
 
     amounts: Floats
@@ -114,14 +118,14 @@ class Scratch(NamedTuple):
     seen: npt.NDArray[np.bool_]
 
 
-# -- a node's row -------------------------------------------------------------------
+# -- Leaf rows ----------------------------------------------------------------------
 
 
 @borrowing_kernel
 def score_row(node, rows, load, relations, scoring, pair, scratch):
-    """Fill VALUE with a node's score for every class before anything is normalised, -1 where it doesn't fit.
+    """Fill the scratch row VALUE with a node's score for each class before normalization; -1 if infeasible.
 
-    scoring, pair : Scoring and None, or None and Pair where the scores are that sum
+    scoring, fused : exactly one is None
     """
     request, room, value = rows.amount[REQUEST], scratch.columns[ROOM], scratch.values[VALUE]
     room[:] = np.inf
@@ -136,7 +140,7 @@ def score_row(node, rows, load, relations, scoring, pair, scratch):
                 left = has - used[s] if request[r, s] > 0.0 else np.inf
                 room[s] = left if left < room[s] else room[s]
     total = scratch.columns[TOTAL]
-    # None is a type of its own to numba, so what would use it isn't even compiled.
+    # Numba does not compile the branch for a None argument.
     if pair is not None:
         _score_pair(node, rows, load, pair, scratch)
     if scoring is not None:
@@ -165,11 +169,11 @@ def score_row(node, rows, load, relations, scoring, pair, scratch):
 
 @borrowing_kernel
 def _score_pair(node, rows, load, pair, scratch):
-    """As `_score_amounts`, by a pair: at once, or the use of what is scored and the balance of what is held."""
+    """Fill TOTAL with the fused scorer: in one pass, or in two if allocation and balance use different amounts."""
     total, points = scratch.columns[TOTAL], scratch.points
     total[:] = 0.0
     for part in range(rows.weights.shape[0]):
-        # What is scored is kept apart only where it differs from what is requested.
+        # NonZeroRequested is needed only if it differs from requested.
         holds = load.nonzero[:, node] if rows.adjusted and part == 0 else load.requested[:, node]
         asks = rows.amount[SCORED] if part == 0 else rows.amount[HELD]
         weighted = Pair(pair.first, pair.second, pair.least, rows.weights[part])
@@ -180,7 +184,7 @@ def _score_pair(node, rows, load, pair, scratch):
 
 @borrowing_kernel
 def _score_amounts(node, rows, load, scoring, scratch):
-    """Fill TOTAL with the weighted scores of what the node would hold."""
+    """Fill TOTAL with the general score kernels."""
     used, request, can = scratch.amounts[USED], rows.amount[REQUEST], scratch.amounts[CAN]
     part, total = scratch.columns[PART], scratch.columns[TOTAL]
     if not rows.adjusted:
@@ -197,12 +201,12 @@ def _score_amounts(node, rows, load, scoring, scratch):
     score_pairs(asked, can, scoring, part, total)
 
 
-# -- the trees ------------------------------------------------------------------------
+# -- Trees ----------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def raise_row(leaf, group, forest, scratch):
-    """Carry a leaf's new row up its tree, as far as it changes anything."""
+    """Propagate a leaf's new row toward the root, until an ancestor is unchanged."""
     index, best, most, ties = leaf - forest.offset[group, 0], forest.best, scratch.values[MOST], scratch.ties
     for level in range(forest.shape[group, LEVELS] - 1):
         index //= FANOUT
@@ -224,7 +228,7 @@ def raise_row(leaf, group, forest, scratch):
 
 @borrowing_kernel
 def _combine(child, forest, most, ties):
-    """Fill `most`, and `ties` where they are drawn, over the eight rows from `child`, a class at a time."""
+    """Fill `maximum`, and `ties` if they are random, from the eight rows that start at `child`."""
     best = forest.best
     most[:] = -1
     if forest.ties.shape[0] == 0:
@@ -233,7 +237,7 @@ def _combine(child, forest, most, ties):
             for c in range(most.shape[0]):
                 most[c] = row[c] if row[c] > most[c] else most[c]
         return
-    # What fits nowhere below counts empty ties; nobody asks.
+    # If no child is feasible the tie count is meaningless, but it is never read.
     ties[:] = 0
     for k in range(forest.fanout):
         row = best[child + k]
@@ -252,7 +256,7 @@ def _combine(child, forest, most, ties):
 
 @borrowing_kernel
 def raise_class(leaf, group, c, forest):
-    """Carry a leaf's new score for one class up its tree, as far as it changes anything."""
+    """Propagate a leaf's new score for one class toward the root, until an ancestor is unchanged."""
     index, drawn = leaf - forest.offset[group, 0], forest.ties.shape[0] > 0
     for level in range(forest.shape[group, LEVELS] - 1):
         index //= FANOUT
@@ -275,7 +279,7 @@ def raise_class(leaf, group, c, forest):
 
 @borrowing_kernel
 def ties_of(row, c, forest):
-    """How many leaves at or below a row have its best."""
+    """Return the number of leaves at or under a row that have its maximum."""
     if row < forest.leaves or forest.ties.shape[0] == 0:
         return 1
     return np.int64(forest.ties[row - forest.leaves, c])
@@ -283,13 +287,13 @@ def ties_of(row, c, forest):
 
 @borrowing_kernel
 def root_of(group, forest):
-    """The row of a group's whole."""
+    """Return the root row of a group's tree."""
     return forest.offset[group, forest.shape[group, LEVELS] - 1]
 
 
 @borrowing_kernel
 def descend(group, c, skip, forest):
-    """The node of a group that has its best score for a class: the lowest, or the one after `skip` of them."""
+    """Return a group's best node for a class, after skipping the `skip` lowest tied nodes."""
     index, score = 0, forest.best[root_of(group, forest), c]
     for level in range(forest.shape[group, LEVELS] - 2, -1, -1):
         child = forest.offset[group, level] + index * FANOUT
@@ -306,7 +310,7 @@ def descend(group, c, skip, forest):
 
 @borrowing_kernel
 def ties_below(group, c, node, forest):
-    """How many nodes of a group before this one have its best score for a class."""
+    """Count the nodes of a group with a row below `node` that have the group's best score for a class."""
     first = forest.offset[group, 0]
     low, high = 0, forest.shape[group, SIZE]
     while low < high:
@@ -330,7 +334,7 @@ def ties_below(group, c, node, forest):
 
 @borrowing_kernel
 def fill_above(forest, scratch):
-    """Fill all that is above filled leaves, and how many nodes fit."""
+    """Compute all inner rows and the feasible node counts from the leaves."""
     forest.fits[:] = 0
     for group in range(forest.offset.shape[0]):
         fits, first = forest.fits[group], forest.offset[group, 0]

@@ -1,8 +1,8 @@
-"""Placing pods whose scores compare nodes, by looking at groups of nodes and at few nodes; see kernels.scheduling.group_forest.
+"""Batch placement by node groups. See `group_forest` for the data structure and its cost.
 
-A candidate is a group, standing for its unmarked nodes that fit, or a cell of the pod's kin. Filters
-and scores are those of the scan, over candidates in place of nodes: within one, all that normalising
-looks at is equal, and how many nodes fit is known.
+A candidate is either a group, which stands for its unmarked feasible nodes, or a cell of the pod's selector class. The
+filters and scores are those of the scan, applied to candidates instead of nodes. This is exact, because the nodes of a
+candidate agree in every input to normalization, and their number is known.
 """
 
 from __future__ import annotations
@@ -70,12 +70,12 @@ _FEWEST, _MOST = -(2**62), 2**62
 
 
 class News(NamedTuple):
-    """What is to be taken in before pods are placed.
+    """Changes to apply before placing pods.
 
-    whole : everything, as nothing is filled in yet
-    nodes : int64[.]  the nodes whose rows are to be scored; if whole, all
-    like  : int64[.]  for each the node whose row is the same: itself, or one before it
-    slots : int64[., 2]  counter and slot where other amounts stand than before
+    initial        : whether the forest is still empty and must be built
+    nodes          : int64[.]     the nodes to rescore; all nodes if `initial`
+    representative : int64[.]     for each of them, a node with an equal row: itself or an earlier one
+    slots          : int64[., 2]  the counter and slot of each count that changed
     """
 
     whole: bool
@@ -89,15 +89,15 @@ def place_by_groups(
     pods, news, pod_class, forest, marks, load, rows, sites, relations, weights, scoring, pair, draws, stops, scratch,
     chosen,
 ):  # fmt: skip
-    """Place pods one after another; gives the index of the next pod. Changes `load`, the forest and the marks.
+    """Place pods in order, and return the index of the next pod. Updates `usage`, `forest` and `marks`.
 
-    pods      : (start, stop) of the pods to place now
+    pods      : (start, stop)  the pods to place
     pod_class : int32[P]
-    weights   : float64[NORMALIZED]  of the scores that are normalised here
-    scoring, pair : Scoring and None, or None and Pair where the other scores are that sum
-    draws     : (random: bool, seed: uint64, pod_row: int64[P])
-    stops     : bool[P]   come back to the caller before a pod that fits nowhere
-    chosen    : int64[P]  filled with node rows, -1 where no node fits
+    weights   : float64[NORMALIZED]  of the scores that are normalized here
+    scoring, fused : the other scores; exactly one is None
+    tie_break : (random: bool, seed: uint64, pod_row: int64[P])
+    stops     : bool[P]   return to the caller if this pod is unschedulable
+    chosen    : int64[P]  output: node rows, -1 for unschedulable pods
     """
     is_random, seed, pod_row = draws
     for i in range(news.slots.shape[0]):
@@ -105,7 +105,7 @@ def place_by_groups(
         if marks.counters[counter, TRACKED]:
             find_lowest(counter, marks, load, relations)
         mark_domain(counter, news.slots[i, 1], -1, forest, marks, load, relations)
-    # One loop over the news and the pods: each place where a row is scored takes seconds to compile.
+    # One loop handles both the updates and the pods, because each call site of score_row takes seconds to compile.
     fresh = news.nodes.shape[0]
     for step in range(pods[0] - fresh, pods[1]):
         if step < pods[0]:
@@ -158,7 +158,7 @@ def _write_leaf(node, forest, scratch):
 
 @borrowing_kernel
 def _charge(c, node, rows, load, relations):
-    """Charge a node with a pod of a class: amounts and ports."""
+    """Add the requests and host ports of a pod of class `c` to a node."""
     for r in range(load.requested.shape[0]):
         load.requested[r, node] += rows.amount[HELD, r, rows.shape[c]]
         load.nonzero[r, node] += rows.amount[NONZERO, r, rows.shape[c]]
@@ -172,14 +172,14 @@ def _charge(c, node, rows, load, relations):
 
 @borrowing_kernel
 def _feasible(c, kin, forest, marks, load, relations, scratch):
-    """Find the candidates for a class; gives how many there are. Fills the rows of scratch.candidates.
+    """Find the feasible candidates for a class, and return their number. Fills the rows of scratch.candidates.
 
-    WHO      : a node of the group, which stands for all in whatever makes groups
-    OF_GROUP : the group whose unmarked nodes it is, -1 for a cell
-    OF_CELL  : the kin's cell, -1 for a group
-    COUNT    : how many nodes fit
-    BASE     : their best score before anything is normalised
-    SLOT     : by cell, which candidate it is, -1 for none
+    REPRESENTATIVE : a node of the group, from which the attributes that define groups are read
+    GROUP_ID       : the group, or -1 for a cell
+    CELL_ID        : the cell, or -1 for a group
+    COUNT          : the number of feasible nodes
+    BASE           : their best score before normalization
+    SLOT           : indexed by cell: its candidate, or -1
     """
     found, start, of = 0, marks.kins[kin, START], scratch.candidates
     for group in range(forest.offset.shape[0]):
@@ -203,7 +203,7 @@ def _sample(group, forest):
 
 @borrowing_kernel
 def _fitting(found, c, kin, forest, marks, scratch):
-    """Keep the candidates with nodes that fit; fill COUNT, BASE, and SLOT of the cells."""
+    """Keep the candidates that have feasible nodes, and fill COUNT, BASE and SLOT."""
     of = scratch.candidates
     for i in range(found):
         group, of[COUNT, i], of[BASE, i] = of[OF_GROUP, i], 0, -1
@@ -231,15 +231,15 @@ def _fitting(found, c, kin, forest, marks, scratch):
 
 @borrowing_kernel
 def _scores_at(c, kin, marks):
-    """Where the scores of the kin's list for a class begin."""
+    """Return the offset in `marks.score` of the listed nodes' scores for class `c`."""
     return marks.kins[kin, SCORES] + marks.classes[c, RANK] * (marks.kins[kin + 1, START] - marks.kins[kin, START])
 
 
 @borrowing_kernel
 def _amount(i, j, kin, marks, load, relations, scratch):
-    """How much there is in a candidate's domain of what row j of Relations.rows counts.
+    """Return the count, in candidate i's domain, for row j of the inter-pod tables.
 
-    Of what isn't counted by groups an unmarked node has none, or it would be marked.
+    A fine-grained count is 0 on every unmarked node, because the node would otherwise be marked.
     """
     column = marks.column[j]
     if column < 0:
@@ -258,7 +258,7 @@ def _move(i, kept, of):
 
 @borrowing_kernel
 def _within(found, j, least, most, keyed, kin, marks, load, relations, scratch):
-    """Keep the candidates where what row j counts is within bounds, and where its key is if it must be."""
+    """Keep the candidates whose count for row j is within bounds and, if `keyed`, that have its topology key."""
     place, of, kept = relations.layout[relations.rows[j, 1]], scratch.candidates, 0
     for i in range(found):
         here = _amount(i, j, kin, marks, load, relations, scratch)
@@ -270,12 +270,12 @@ def _within(found, j, least, most, keyed, kin, marks, load, relations, scratch):
 
 @borrowing_kernel
 def _refuse(found, kin, marks, load, relations, scratch):
-    """Keep the candidates that break no hard spread constraint, and are near those wanted and no others."""
+    """Keep the candidates that satisfy hard spread constraints and required pod affinity and anti-affinity."""
     start, rows = relations.start, relations.rows
-    least = np.int64(0)  # the first of a group that wants its own company may go anywhere with the key
+    least = np.int64(0)  # The first pod of a self-affine group may use any node that has the topology key.
     for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
         least |= (rows[j, 2] == 0) | (load.totals[rows[j, 0]] > 0)
-    # One call for all three, as each takes its time to compile.
+    # The three tables share one call site, to save compile time.
     for table in (HARD, WANTED, AWAY):
         for j in range(start[table, kin], start[table, kin + 1]):
             low, high = np.int64(_FEWEST), np.int64(_MOST)
@@ -294,7 +294,7 @@ def _refuse(found, kin, marks, load, relations, scratch):
 
 @borrowing_kernel
 def _score(found, c, kin, rows, sites, weights, marks, load, relations, scratch):
-    """Fill the candidates' scores, of their best nodes."""
+    """Compute the final score of each candidate's best node."""
     for i in range(found):
         scratch.scores[SCORE, i] = scratch.candidates[BASE, i]
     _score_share(found, sites.taints[rows.key[TAINTS_ROW, c]], -weights[TAINTS], scratch)
@@ -305,11 +305,7 @@ def _score(found, c, kin, rows, sites, weights, marks, load, relations, scratch)
 
 @borrowing_kernel
 def _score_share(found, raw, weight, scratch):
-    """Add weight * trunc(100 * raw / the highest raw): kube-scheduler's own normalisation. raw : float64[N]
-
-    A negative weight is for where the lowest is best: 100 less the share, of which the
-    100 are left out, as they change no order.
-    """
+    """Add weight * trunc(100 * raw / max raw), as `scan.add_normalized` does for nodes. raw : float64[N]"""
     if weight == 0.0:
         return
     most = 0.0
@@ -322,7 +318,7 @@ def _score_share(found, raw, weight, scratch):
 
 @borrowing_kernel
 def _score_spread(found, kin, weight, marks, load, relations, scratch):
-    """Add PodTopologySpread's score, weighted."""
+    """Add the weighted PodTopologySpread score."""
     rows, start, stop = relations.rows, relations.start[SOFT, kin], relations.start[SOFT, kin + 1]
     if start == stop:
         return
@@ -351,7 +347,7 @@ def _score_spread(found, kin, weight, marks, load, relations, scratch):
 
 @borrowing_kernel
 def _distinct(found, layout, usable, scratch):
-    """How many distinct values a layout has on the candidates that count."""
+    """Count the distinct domains of the usable candidates."""
     size, seen = 0, scratch.seen
     for i in range(found):
         node = scratch.candidates[WHO, i]
@@ -365,7 +361,7 @@ def _distinct(found, layout, usable, scratch):
 
 @borrowing_kernel
 def _score_company(found, kin, weight, marks, load, relations, scratch):
-    """Add InterPodAffinity's score, weighted."""
+    """Add the weighted InterPodAffinity score."""
     rows, raw, anywhere = relations.rows, scratch.scores[RAW], False
     for i in range(found):
         raw[i] = 0.0
@@ -384,12 +380,12 @@ def _score_company(found, kin, weight, marks, load, relations, scratch):
             scratch.scores[SCORE, i] += weight * np.trunc(100.0 * ((raw[i] - least) / (most - least)))
 
 
-# -- choice -----------------------------------------------------------------------------------
+# -- Node selection ---------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _highest(found, scratch):
-    """The highest score, and whether a cell has it."""
+    """Return the highest score, and whether a cell has it."""
     most, in_cell = -np.inf, False
     for i in range(found):
         most = max(most, scratch.scores[SCORE, i])
@@ -400,7 +396,7 @@ def _highest(found, scratch):
 
 @borrowing_kernel
 def _leads(entry, at, most, marks, scratch):
-    """Whether an entry has the highest score of all; `at` is where its own score stands."""
+    """Return whether a listed node has the highest score. index : the position of its score in `marks.score`"""
     cell = marks.entries[entry, CELL]
     if cell < 0 or scratch.candidates[SLOT, cell] < 0:
         return False
@@ -410,7 +406,7 @@ def _leads(entry, at, most, marks, scratch):
 
 @borrowing_kernel
 def _lowest(found, c, kin, forest, marks, scratch):
-    """The lowest node of the highest score."""
+    """Return the lowest node row with the highest score."""
     most, in_cell = _highest(found, scratch)
     lowest = forest.place.shape[0]
     for i in range(found):
@@ -425,7 +421,7 @@ def _lowest(found, c, kin, forest, marks, scratch):
 
 @borrowing_kernel
 def _draw(found, c, kin, draw, forest, marks, scratch):
-    """One of the nodes of the highest score, the one that `draw` in [0, 1) picks by their rows."""
+    """Return the node that `draw` in [0, 1) picks among those with the highest score, in row order."""
     most, in_cell = _highest(found, scratch)
     groups, nodes, ties = scratch.candidates[OF_GROUP], scratch.candidates[WHO], 0
     leaders, alone = 0, 0
@@ -442,7 +438,7 @@ def _draw(found, c, kin, draw, forest, marks, scratch):
     skip = int(draw * (ties + alone))
     if leaders == 1 and alone == 0:
         return descend(groups[0], c, skip, forest)
-    # The first row that has more than `skip` of them up to itself.
+    # Binary search for the first row with more than `skip` tied nodes at or below it.
     low, high = 0, forest.place.shape[0] - 1
     while low < high:
         middle, before = (low + high) // 2, 0

@@ -1,6 +1,7 @@
-"""What pods ask of other pods: host ports, topology spreading, affinity and anti-affinity.
+"""Filters and scores for inter-pod constraints: host ports, topology spread, affinity and anti-affinity.
 
-A domain's amount is amounts[first + place]; where a node has no domain that is the slot that stays 0.
+A counter holds the number of matching pods in each topology domain. A node's count is counts[first + domain]. A node
+without the topology key has domain 0, whose slot is always 0.
 """
 
 from __future__ import annotations
@@ -13,30 +14,33 @@ import numpy.typing as npt
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 
-# Rows of Relations.start.
+# Rows of InterPodTables.start.
 HARD, SOFT, AWAY, WANTED, LIKED, GAINS, CONFLICTING, TAKEN = 0, 1, 2, 3, 4, 5, 6, 7
 TABLES = 8
 
 
 class Relations(NamedTuple):
-    """What pods ask of other pods, by the counters of Load.amounts; policies.engine.scan makes it.
+    """Inter-pod constraints, expressed in terms of topology counters. Built by `policies.engine.scan`.
 
-    layout  : int32[L, N]  1 + each node's domain, 0 for none
-    counter : int64[T, 3]  its layout, first slot, number of domains
-    seen    : bool[A]      domains that a node which counts is in
-    logs    : float64[.]   ln(size + 2) by size, as Python's math library rounds it
-    start   : int64[TABLES, K + 1]  a table's list for key k is rows[start[t, k] : start[t, k + 1]]
-    rows    : int64[., 5]  all lists
+    layout  : int32[L, N]  mappings from nodes to domains: 1 + the domain, or 0 for none
+    counter : int64[T, 3]  each counter's layout, first slot and number of domains
+    seen    : bool[A]      by slot: whether the domain contains an eligible node
+    logs    : float64[.]   ln(size + 2) by size, rounded as by Python's math library
+    start   : int64[TABLES, K + 1]  the list of table t for key k is rows[start[t, k] : start[t, k + 1]]
+    rows    : int64[., 5]  all lists, concatenated
 
-    The tables by kin; `place` is the layout at which a counter is read:
-    HARD   : counter, place, maxSkew without the pod itself, minDomains, domains seen
-    SOFT   : counter, place, layout whose values are the domains (-1: as many as nodes), maxSkew - 1,
-             layout of the nodes that aren't passed over
-    AWAY   : counter, place   pods that it must not be near
-    WANTED : counter, place, 1 if it may be the first of those that it wants near
-    LIKED  : counter, place, weight
-    GAINS  : counter, by how much a pod counts
-    By the key of a class's ports: CONFLICTING, TAKEN : row of Load.ports
+    Columns of the tables that are keyed by selector class, where `layout` is the one at which the counter is read:
+
+    HARD_SPREAD   : counter, layout, maxSkew minus the pod's own contribution, minDomains, number of eligible domains
+    SOFT_SPREAD   : counter, layout, layout for counting domains (-1: one per node), maxSkew - 1, layout of the nodes
+        that
+                    are not ignored
+    ANTI_AFFINITY : counter, layout
+    AFFINITY      : counter, layout, 1 if the pod matches its own terms and may be the first of its group
+    PREFERRED     : counter, layout, weight
+    INCREMENTS    : counter, the amount that one pod adds to it
+
+    CONFLICTING_PORTS and USED_PORTS are keyed by port set, and list rows of `scan.NodeUsage.ports`.
     """
 
     layout: npt.NDArray[np.int32]
@@ -49,7 +53,7 @@ class Relations(NamedTuple):
 
 @kernel
 def refuse_ports(ports, relations, key, feasible):
-    """Clear `feasible` where a host port in conflict is taken."""
+    """Clear `feasible` where a conflicting host port is in use."""
     for j in range(relations.start[CONFLICTING, key], relations.start[CONFLICTING, key + 1]):
         taken = ports[relations.rows[j, 0]]
         for i in range(feasible.shape[0]):
@@ -58,7 +62,7 @@ def refuse_ports(ports, relations, key, feasible):
 
 @kernel
 def refuse_skew(amounts, relations, kin, feasible):
-    """Clear `feasible` where a hard spread constraint would be broken, or its key is lacking."""
+    """Clear `feasible` where a hard spread constraint would be violated, or its topology key is missing."""
     rows, seen = relations.rows, relations.seen
     for j in range(relations.start[HARD, kin], relations.start[HARD, kin + 1]):
         first, size = relations.counter[rows[j, 0], 1], relations.counter[rows[j, 0], 2]
@@ -74,9 +78,9 @@ def refuse_skew(amounts, relations, kin, feasible):
 
 @kernel
 def refuse_company(amounts, totals, relations, kin, feasible):
-    """Clear `feasible` where wanted pods are not, and where unwanted ones are."""
+    """Clear `feasible` where required pod affinity or anti-affinity is not satisfied."""
     start, rows = relations.start, relations.rows
-    least = np.int64(0)  # the first of a group that wants its own company may go anywhere with the key
+    least = np.int64(0)  # The first pod of a self-affine group may use any node that has the topology key.
     for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
         least |= (rows[j, 2] == 0) | (totals[rows[j, 0]] > 0)
     for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
@@ -92,7 +96,7 @@ def refuse_company(amounts, totals, relations, kin, feasible):
 
 @kernel
 def score_spread(amounts, relations, kin, feasible, weight, raw, marks, total):
-    """Add PodTopologySpread's score to `total`, weighted. raw : float64[N], marks : bool[] all False, scratch."""
+    """Add the weighted PodTopologySpread score to `total`. Scratch: raw, float64[N]; seen, bool[.], all False."""
     rows, start, stop = relations.rows, relations.start[SOFT, kin], relations.start[SOFT, kin + 1]
     if start == stop:
         return
@@ -125,7 +129,7 @@ def score_spread(amounts, relations, kin, feasible, weight, raw, marks, total):
 
 @kernel
 def _distinct(layout, feasible, usable, marks):
-    """How many distinct values a layout has on the nodes that count; `marks` is all False before and after."""
+    """Count the distinct domains of the feasible, usable nodes. `seen` is all False before and after."""
     for i in range(layout.shape[0]):
         marks[layout[i]] |= feasible[i] & (usable[i] > 0)
     size = 0
@@ -137,7 +141,7 @@ def _distinct(layout, feasible, usable, marks):
 
 @kernel
 def score_company(amounts, totals, relations, kin, feasible, weight, raw, total):
-    """Add InterPodAffinity's score to `total`, weighted. raw : float64[N], scratch."""
+    """Add the weighted InterPodAffinity score to `total`. raw : float64[N], scratch"""
     rows = relations.rows
     anywhere = False
     raw[:] = 0.0
@@ -159,7 +163,7 @@ def score_company(amounts, totals, relations, kin, feasible, weight, raw, total)
 
 @kernel
 def count_pod(amounts, totals, relations, kin, row, sign):
-    """Count a pod of a kin that goes to a node, or leaves it: sign 1 or -1."""
+    """Update the counters for a pod that is added to a node (sign 1) or removed from it (sign -1)."""
     for j in range(relations.start[GAINS, kin], relations.start[GAINS, kin + 1]):
         counter, gain = relations.rows[j, 0], sign * relations.rows[j, 1]
         slot = relations.layout[relations.counter[counter, 0], row]

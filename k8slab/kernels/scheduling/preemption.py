@@ -1,14 +1,14 @@
-"""Who has to go for a more important pod: kube-scheduler's dry run of preemption, where only amounts decide.
+"""Victim selection: kube-scheduler's preemption dry run, for preemptors that are limited only by resources.
 
-For a preemptor whose place hangs on free amounts alone, which the caller checks: then letting
-pods go, and taking them back, changes nothing but what is free on that one node. What a dry
-run found holds for the next pod that asks the same, until a pod comes to that node or goes,
-or a budget is short for those who are there; so a search looks up nearly all that it compares.
+The caller checks that precondition. Removing or reprieving a pod then changes only the free resources of one node.
 
-Everywhere: R resources, N nodes, G guests: first the pods that ran before, then those to
-schedule. All amounts are int64, in the state's own units: nothing is rounded. A guest is
-more important than another if its priority is higher, else if it started earlier, else if
-its number is lower: the order in which kube-scheduler takes pods back.
+Each node keeps its pods in a linked list, from least to most important, and a version number. The result of a dry run
+is cached for preemptors with equal requests. It stays valid until the node's pods change or a disruption budget of one
+of them runs short, so most nodes of a search cost one cache lookup.
+
+R resources, N nodes, G pods: first those that were already bound, then those to schedule. Amounts are exact int64 in
+the units of the state. Importance is the order in which kube-scheduler reprieves pods: higher priority first, then
+earlier start, then lower index.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
 
 Codes = npt.NDArray[np.int32]
 
-# Columns of Guests.rows; the amounts held follow.
+# Columns of PodRecords.rows. The R resource amounts start at HELD.
 NEXT, PRIORITY, STARTED, HELD = 0, 1, 2, 3
-# Columns of Known.costs, in the order in which candidates are compared: less is better.
+# Columns of DryRunCache.costs, in order of comparison. Lower is better.
 WORST, IMPORTANCE, COUNT, UNSTARTED = 0, 1, 2, 3
 COSTS = 4
-NO_CANDIDATE = 2**63 - 1  # in the column WORST
-NOBODY = 2**31 - 1  # Nodes.lowest of a node without guests
-_OFFSET = 2**31  # where priorities are added up, so that each more victim counts
-_VIOLATION = 2**32  # in the column WORST: more than any priority
+NO_CANDIDATE = 2**63 - 1  # in the WORST column
+NOBODY = 2**31 - 1  # the lowest priority of a node without pods
+_OFFSET = 2**31  # added to each priority in a sum, so that every extra victim raises the cost
+_VIOLATION = 2**32  # the cost of a budget violation in the WORST column: more than any priority
 
 
 class Guests(NamedTuple):
-    """Pods that are on nodes, or may come to be.
+    """The pods that are on nodes or may be placed there.
 
-    rows      : int64[G, HELD + R]  of each in one piece of memory: the next more important guest of its
-                node (-1 for none), priority, start in ns, and by how much a node's requested falls when it goes
-    protected : int32[G + 1]  a guest's disruption budgets are budgets[protected[g] : protected[g + 1]]
-    budgets   : int32[.]
+    rows         : int64[G, HELD + R]  for each pod: the next more important pod on its node (or -1), its priority, its
+                   start time in ns, and the resources that its removal frees
+    budget_start : int32[G + 1]  the disruption budgets of pod g are budgets[budget_start[g] : budget_start[g + 1]]
+    budgets      : int32[.]
     """
 
     rows: Ints
@@ -51,12 +51,12 @@ class Guests(NamedTuple):
 
 
 class Nodes(NamedTuple):
-    """What nodes have and hold.
+    """The resources and pod list of each node.
 
     allocatable, requested : int64[N, R]
-    least   : int32[N]  the least important guest, -1 for none
-    lowest  : int32[N]  its priority, NOBODY for none
-    version : int32[N]  how often guests came or went
+    head         : int32[N]  the least important pod, or -1
+    min_priority : int32[N]  its priority, or NO_PRIORITY
+    version      : int32[N]  incremented whenever the node's pods change
     """
 
     allocatable: Ints
@@ -67,13 +67,13 @@ class Nodes(NamedTuple):
 
 
 class Known(NamedTuple):
-    """What was found for pods that ask the same: of equal class and priority.
+    """Cached dry runs for preemptors of one class and priority.
 
-    size      : K, how many nodes there are where preemption may help; the arrays are longer
-    potential : int32[N]  these nodes, rising
-    version   : int32[N]  of the node, as it was tried; -1 if it wasn't
-    costs     : int64[N, COSTS]  violations of budgets and the highest victim's priority, in one number;
-                the sum of priorities; the number of victims; less the earliest start of the highest
+    size      : K, the number of nodes where preemption might help; the arrays can be longer
+    potential : int32[N]  those nodes, ascending
+    version   : int32[N]  the node's version at its last dry run, or -1
+    costs     : int64[N, COSTS]  budget violations and the highest victim priority, packed into one number; the sum of
+                priorities; the number of victims; the negated earliest start among the highest-priority victims
     """
 
     size: int
@@ -83,12 +83,12 @@ class Known(NamedTuple):
 
 
 class DeviceSearch(NamedTuple):
-    """What a search needs for a preemptor that requests GPUs. D devices per node.
+    """The GPU state of a search for a preemptor that requests GPUs. D devices per node.
 
-    want      : the preemptor's request, in device units
+    request   : the preemptor's request, in device units
     free      : int64[N, D]
-    size      : int64[N]     see kernels.scheduling.gpu_fit.Gpus
-    held      : int64[G, D]  the units that each guest holds
+    size      : int64[N]     see `gpu_fit.Gpus`
+    held      : int64[G, D]  the units that each pod holds
     nominated : int64[K, 2]  node and request of the nominated pods that the preemptor must leave devices for
     scratch   : int64[3, D]  the first row holds the free units during a dry run
     """
@@ -102,19 +102,19 @@ class DeviceSearch(NamedTuple):
 
 
 class Work(NamedTuple):
-    """Scratch of a search.
+    """Scratch buffers of a search. B disruption budgets.
 
-    tied      : int64[N]  the nodes that are best by all criteria
-    lower     : int32[G]  the guests of one node that matter less than the preemptor, the least important first
-    breaking  : bool[G]   whose going breaks a budget, by their place in `lower`
-    victim    : bool[G]   who has to go, by their place in `lower`
-    left      : int64[B]  how many of a budget's pods may still go; as `allowed` between two nodes
-    allowed   : int64[B]
-    most      : int64[B]  the most of a budget's pods that a dry run found on one node, of those that matter less
-    free      : int64[R]  what is free on one node
-    asks      : int64[R]  the rows of the resources that the preemptor needs room for
-    victims   : int32[G]  those of the node that was chosen, the most important first
-    gpus      : None if GPU devices are not tracked
+    tied       : int64[N]  the nodes that are best by all criteria
+    lower      : int32[G]  one node's pods with a lower priority than the preemptor, least important first
+    violating  : bool[G]   by position in `lower`: whether evicting the pod violates a budget
+    victim     : bool[G]   by position in `lower`: whether the pod must be evicted
+    remaining  : int64[B]  the disruptions left during a dry run; equal to `allowed` between dry runs
+    allowed    : int64[B]
+    max_needed : int64[B]  the largest number of a budget's lower-priority pods that a dry run found on one node
+    free       : int64[R]  the free resources of one node
+    resources  : int64[R]  the rows of the resources that the preemptor needs
+    victims    : int32[G]  the victims on the chosen node, most important first
+    gpus       : None if GPU devices are not tracked
     """
 
     tied: Ints
@@ -130,12 +130,12 @@ class Work(NamedTuple):
     gpus: DeviceSearch | None = None
 
 
-# -- who is where ---------------------------------------------------------------
+# -- Pod lists ------------------------------------------------------------------
 
 
 @kernel
 def _matters_less(rows, one, other):
-    """Whether one guest is less important than another."""
+    """Return whether pod `one` is less important than pod `other`."""
     if rows[one, PRIORITY] != rows[other, PRIORITY]:
         return rows[one, PRIORITY] < rows[other, PRIORITY]
     if rows[one, STARTED] != rows[other, STARTED]:
@@ -145,7 +145,7 @@ def _matters_less(rows, one, other):
 
 @kernel
 def _list(guest, node, nodes, rows):
-    """List a guest on a node."""
+    """Insert a pod into a node's list."""
     before, after = np.int64(-1), np.int64(nodes.least[node])
     while after >= 0 and _matters_less(rows, after, guest):
         before, after = after, rows[after, NEXT]
@@ -160,7 +160,7 @@ def _list(guest, node, nodes, rows):
 
 @kernel
 def _unlist(guest, node, nodes, rows):
-    """Take a guest off a node's list."""
+    """Remove a pod from a node's list."""
     nodes.version[node] += 1
     after = rows[guest, NEXT]
     if nodes.least[node] == guest:
@@ -175,7 +175,7 @@ def _unlist(guest, node, nodes, rows):
 
 @kernel
 def _come(guest, node, nodes, rows):
-    """List a guest on a node, and count its amounts."""
+    """Insert a pod into a node's list, and charge its resources."""
     for r in range(nodes.requested.shape[1]):
         nodes.requested[node, r] += rows[guest, HELD + r]
     _list(guest, node, nodes, rows)
@@ -183,7 +183,7 @@ def _come(guest, node, nodes, rows):
 
 @kernel
 def _go(guest, node, nodes, rows):
-    """Take a guest off a node, with its amounts."""
+    """Remove a pod from a node's list, and release its resources."""
     for r in range(nodes.requested.shape[1]):
         nodes.requested[node, r] -= rows[guest, HELD + r]
     _unlist(guest, node, nodes, rows)
@@ -191,19 +191,19 @@ def _go(guest, node, nodes, rows):
 
 @kernel
 def settle(node_rows, nodes, guests):
-    """List the guests who ran before; their amounts are counted already. node_rows : int64[.], of guest 0 and on"""
+    """Link the pods that are already bound, whose resources are already charged. node_rows : int64[.], from pod 0"""
     for guest in range(node_rows.shape[0]):
         _list(guest, node_rows[guest], nodes, guests.rows)
 
 
 @kernel
 def move(moved, now, node_rows, at, nodes, guests):
-    """List guests where they are now instead of where they were. What nodes hold is for the caller to say.
+    """Relink pods to their current nodes. The caller updates the nodes' requested amounts.
 
     moved     : int64[M]
-    now       : int64[M, HELD + R]  as in Guests.rows, where it is written
-    node_rows : int64[M]            -1 for nowhere
-    at        : int64[G]            where each guest was listed; is brought up to date
+    new_rows  : int64[M, HELD + R]  their new rows of PodRecords.rows
+    node_rows : int64[M]            their new nodes, or -1
+    linked_to : int64[G]            the node on which each pod is linked; updated in place
     """
     for i in range(moved.shape[0]):
         guest = moved[i]
@@ -218,7 +218,7 @@ def move(moved, now, node_rows, at, nodes, guests):
 
 @kernel
 def arrive(first, pods, chosen, nodes, guests):
-    """List the pods (start, stop) that found a node, and count their amounts. first : the guest of pod 0"""
+    """Add the placed pods in the range `pods` to their nodes. first : the record index of pod 0"""
     for pod in range(pods[0], pods[1]):
         if chosen[pod] >= 0:
             _come(first + pod, chosen[pod], nodes, guests.rows)
@@ -226,25 +226,25 @@ def arrive(first, pods, chosen, nodes, guests):
 
 @kernel
 def replace_victims(guest, node, count, nodes, guests, work):
-    """Let the first victims of work.victims go from a node, and put a guest in their place."""
+    """Remove the first `count` pods of `scratch.victims` from a node, and add the preemptor."""
     for i in range(count):
         _go(work.victims[i], node, nodes, guests.rows)
     _come(guest, node, nodes, guests.rows)
 
 
-# -- the search -------------------------------------------------------------------
+# -- Search -----------------------------------------------------------------------
 
 
 @kernel
 def potential_nodes(request, checked, counted, allowed, allocatable, potential):
-    """How many nodes may help: those allowed that would have room if they were empty. Fills `potential`, int32[N].
+    """Fill `potential`, int32[N], with the allowed nodes that would fit the pod if empty. Return their number.
 
     request     : int64[R]
+    checked     : bool[R]  the resources that the fit check covers
+    counted     : bool[R]  the resources for which too little allocatable is unresolvable; as in kube-scheduler, all but
+        pods
+    allowed     : bool[N]  the result of the static filters
     allocatable : int64[R, N]
-    checked : bool[R]  the resources that must be free
-    counted : bool[R]  those of which a node may have too little even if empty; slots for pods are none, as
-              kube-scheduler has it
-    allowed : bool[N]  by the filters that look at nodes' descriptions
     """
     count = 0
     for node in range(allowed.shape[0]):
@@ -259,7 +259,7 @@ def potential_nodes(request, checked, counted, allowed, allocatable, potential):
 
 @kernel
 def preempt(pod, seen, first, chosen, request, priority, checked, limit, draw, known, nodes, guests, work):
-    """`find_victims` for a pod after those from `seen` on have arrived; if it has a node, it replaces them there."""
+    """Add the pods placed since `seen`, run `find_victims` for `pod`, and replace the victims with it."""
     arrive(first, (seen, pod), chosen, nodes, guests)
     node, victims = find_victims(request, priority, checked, limit, draw, known, nodes, guests, work)
     if node >= 0:
@@ -269,27 +269,28 @@ def preempt(pod, seen, first, chosen, request, priority, checked, limit, draw, k
 
 @kernel
 def find_victims(request, priority, checked, limit, draw, known, nodes, guests, work):
-    """The node where the least important pods would have to go for a pod that fits nowhere, and how many.
+    """Return the best node on which to preempt for an unschedulable pod, and the number of victims.
 
-    (-1, 0) for none. They themselves stand in work.victims then.
+    The victims are in `scratch.victims`. Returns (-1, 0) if there is no candidate.
 
     request : int64[R]
-    checked : bool[R]  the resources that must be free
-    limit   : (percent, number)  a search may stop when it has found so many candidates, at least one of
-              them without breaking a budget: the larger of this share of potential nodes, and this number
-    draw    : in [0, 1): where the search begins, and which of equals is chosen
+    checked : bool[R]  the resources that the fit check covers
+    limit   : (percent, number)  the search stops at max(percent of the potential nodes, number) candidates, provided
+        that
+              one of them violates no budget
+    draw    : in [0, 1); selects the first node to try, and breaks ties
 
-    kube-scheduler's DefaultPreemption: candidates in the order of their rows from a drawn one on;
-    of these the fewest violations, the lowest of the highest victim's priority, the lowest sum of
-    priorities, the fewest victims, the latest start of the highest. Once enough are found one more
-    that breaks a budget is none.
+    This follows kube-scheduler's DefaultPreemption. Nodes are tried in row order from a random offset. Candidates are
+    ranked by fewest budget violations, lowest maximum victim priority, lowest sum of priorities, fewest victims, and
+    latest start of the highest-priority victims. Beyond the limit, nodes that violate a budget are not candidates.
     """
     asks, potential = _asks(request, checked, work), known.size
     enough = min(max(potential * limit[0] // 100, limit[1]), potential)
     place = int(draw * potential) if potential > enough else 0
     found, tied, best, harmless = 0, 0, -1, False
     for _ in range(potential):
-        node = np.int64(known.potential[place])  # as `_pick` gives it, or all below would be compiled twice
+        # Use the type that _break_tie returns, or the callees would be compiled twice.
+        node = np.int64(known.potential[place])
         if known.version[place] != nodes.version[node]:
             known.version[place] = nodes.version[node]
             _try_node(place, request, priority, asks, known.costs, node, nodes, guests, work)
@@ -316,7 +317,7 @@ def find_victims(request, priority, checked, limit, draw, known, nodes, guests, 
 
 @kernel
 def _asks(request, checked, work):
-    """How many resources a pod needs room for; their rows go into work.asks."""
+    """Fill `scratch.resources` with the rows of the resources that the pod needs, and return their number."""
     count = 0
     for r in range(request.shape[0]):
         if checked[r] and request[r] > 0:
@@ -327,7 +328,7 @@ def _asks(request, checked, work):
 
 @kernel
 def _order(costs, place, best):
-    """-1, 0 or 1 as the costs in one place are less than those in another, equal or more."""
+    """Compare two rows of `costs` lexicographically, and return -1, 0 or 1."""
     for k in range(COSTS):
         if costs[place, k] != costs[best, k]:
             return -1 if costs[place, k] < costs[best, k] else 1
@@ -336,7 +337,8 @@ def _order(costs, place, best):
 
 @kernel
 def _pick(tied, draw, work):
-    """The node among equals that a draw picks, by their rows: they rise, but for where the search began anew."""
+    """Return the tied node that `draw` picks, in row order. The list ascends, except where the search wrapped around.
+    """
     turn = 0
     for i in range(1, tied):
         turn = i if work.tied[i] < work.tied[i - 1] else turn
@@ -344,14 +346,14 @@ def _pick(tied, draw, work):
     return work.tied[place if place < tied else place - tied]
 
 
-# -- the dry run on one node ---------------------------------------------------------
+# -- Dry run on one node -------------------------------------------------------------
 
 
 @kernel
 def _try_node(place, request, priority, asks, costs, node, nodes, guests, work):
-    """Fill costs[place] with what a node would cost: let all go that matter less, take back whom it can.
+    """Fill costs[position] for a node: remove all lower-priority pods, then reprieve as many as possible.
 
-    How many matter less; who of them has to go stands in work.victim.
+    Returns the number of lower-priority pods. `scratch.victim` marks the victims among them.
     """
     costs[place, WORST] = NO_CANDIDATE
     if nodes.lowest[node] >= priority:
@@ -372,7 +374,7 @@ def _try_node(place, request, priority, asks, costs, node, nodes, guests, work):
     for i in range(lower - 1, -1, -1):
         if work.victim[i]:
             guest = work.lower[i]
-            if count == 0:  # the most important; of the highest priority it started earliest
+            if count == 0:  # the most important victim, which started earliest among those of its priority
                 costs[place, WORST] = violations * _VIOLATION + guests.rows[guest, PRIORITY]
                 costs[place, UNSTARTED] = -guests.rows[guest, STARTED]
             importance += guests.rows[guest, PRIORITY] + _OFFSET
@@ -383,7 +385,8 @@ def _try_node(place, request, priority, asks, costs, node, nodes, guests, work):
 
 @kernel
 def _let_go(node, priority, asks, nodes, rows, work):
-    """How many guests of a node matter less; they go into work.lower, what is free without them into work.free."""
+    """List a node's lower-priority pods in `scratch.lower`, and return their number. Fills `scratch.free` without them.
+    """
     for a in range(asks):
         r = work.asks[a]
         work.free[r] = nodes.allocatable[node, r] - nodes.requested[node, r]
@@ -412,7 +415,7 @@ def has_devices(gpus: DeviceSearch, node: int, free: Ints) -> bool:
 
 @inlined_kernel
 def _release_devices(gpus: DeviceSearch | None, node: int, guests: Codes, count: int) -> bool:
-    """Start a dry run without the first `count` guests; return whether the preemptor then has devices."""
+    """Start a dry run without the first `count` of `pods`; return whether the preemptor then has devices."""
     if gpus is not None:
         free = gpus.scratch[0]
         for device in range(free.shape[0]):
@@ -425,7 +428,7 @@ def _release_devices(gpus: DeviceSearch | None, node: int, guests: Codes, count:
 
 @inlined_kernel
 def _keep_devices(gpus: DeviceSearch | None, node: int, guest: int) -> bool:
-    """Give a guest its devices back if the preemptor still fits; return whether it does."""
+    """Give a pod its devices back if the preemptor still fits; return whether it does."""
     if gpus is not None:
         free = gpus.scratch[0]
         for device in range(free.shape[0]):
@@ -439,7 +442,7 @@ def _keep_devices(gpus: DeviceSearch | None, node: int, guest: int) -> bool:
 
 @kernel
 def _mark_breaking(lower, guests, work):
-    """Whether anybody's going breaks a budget, charged from the most important on; whose goes into work.breaking."""
+    """Fill `scratch.violating`, charging budgets from the most important pod on. Return whether any is set."""
     broken = False
     if work.allowed.shape[0] == 0:
         return broken
@@ -462,7 +465,7 @@ def _mark_breaking(lower, guests, work):
 
 @kernel
 def _take_back(node, lower, breaking, request, asks, rows, work):
-    """How many of those who break a budget, or of those who don't, have to go; the others are taken back."""
+    """Reprieve the pods with this `violating` flag while the preemptor still fits. Return the number of victims."""
     victims = 0
     for i in range(lower - 1, -1, -1):
         if work.breaking[i] == breaking:
@@ -482,7 +485,7 @@ def _take_back(node, lower, breaking, request, asks, rows, work):
 
 @kernel
 def _list_victims(lower, rows, work):
-    """How many have to go; they go into work.victims by importance, of equals first those who break a budget."""
+    """Fill `scratch.victims` by importance, with violating pods first among equals. Return their number."""
     count, i = 0, lower - 1
     while i >= 0:
         j = i

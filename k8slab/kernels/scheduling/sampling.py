@@ -1,6 +1,7 @@
-"""Placing pods by kube-scheduler's sampling: a search ends as soon as enough nodes will do, and these alone are scored.
+"""Batch placement with kube-scheduler's node sampling (percentageOfNodesToScore).
 
-A node that no search comes to costs nothing. S nodes were found for a pod; all else as in kernels.scheduling.scan.
+The search for a pod stops once it has found enough feasible nodes, and only those S nodes are scored. The cost per pod
+is proportional to the number of nodes visited. Everything else is as in `scan`.
 """
 
 from __future__ import annotations
@@ -49,12 +50,12 @@ _FEWEST, _MOST = -(2**62), 2**62
 
 
 class Sample(NamedTuple):
-    """How nodes are looked at.
+    """The state of node sampling.
 
-    order  : int64[M]  rows of the nodes in turn
-    wanted : how many that will do are enough
-    next   : int64[1]  where in `order` the next search starts; rows that are no more are counted round
-    starts : int64[P]  filled with where each pod's did
+    order  : int64[M]  node rows in search order
+    target : the number of feasible nodes to find, W
+    next   : int64[1]  the position in `order` at which the next search starts, modulo M
+    starts : int64[P]  output: the start position of each pod's search
     """
 
     order: Ints
@@ -64,16 +65,16 @@ class Sample(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """Room for what is gathered of the nodes found.
+    """Scratch buffers for the sampled nodes.
 
-    rows    : int64[W + 1]  the nodes, and room for one that is looked at
-    request : float64[R]  what the pod asks of what must be free
-    bounds  : int64[2, .] least and most of what each row of Relations.rows counts
-    amounts : float64[7, R * W]
-    layout  : int32[L * W]
+    rows     : int64[W + 1]  the feasible nodes, plus one slot for the node being tested
+    request  : float64[R]    the pod's request; 0 for resources that are not checked
+    bounds   : int64[2, .]   the minimum and maximum allowed count for each row of the inter-pod tables
+    amounts  : float64[7, R * W]
+    layout   : int32[L * W]
     part, raw, total : float64[W]
-    some    : bool[W]     all True
-    marks   : bool[.]     all False
+    feasible : bool[W]       all True
+    seen     : bool[.]       all False
     """
 
     rows: Ints
@@ -92,9 +93,9 @@ class _Room(NamedTuple):
 def place_by_sample(
     pods, left, pod_class, allocatable, load, classes, sites, relations, scoring, leaving, draws, stops, sample, chosen
 ):
-    """Place pods one after another on the best of the first nodes that will do; gives the index of the next pod.
+    """Place pods in order, each on the best of its sampled nodes, and return the index of the next pod.
 
-    sample : Sample, of which `next` and `starts` are kept up to date. All else is as in kernels.scheduling.scan.place_by_scan.
+    Updates `sample.next` and `sample.starts`. See `scan.place_by_scan` for the other arguments.
     """
     is_random, seed, pod_row = draws
     room = _made(allocatable, relations, sample)
@@ -120,7 +121,6 @@ def place_by_sample(
 
 @kernel
 def _made(allocatable, relations, sample):
-    """Room for a run."""
     most = min(sample.wanted, sample.order.shape[0])
     slots = 1
     for counter in range(relations.counter.shape[0]):
@@ -139,14 +139,14 @@ def _made(allocatable, relations, sample):
     )
 
 
-# -- which nodes will do ---------------------------------------------------------------------
+# -- Filters ---------------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _bound(kin, load, relations, bounds):
-    """Between what each amount must lie that a pod of a kin asks about, before any node is looked at."""
+    """Compute the allowed range of each count that the inter-pod filters of a selector class read."""
     start, rows = relations.start, relations.rows
-    least = np.int64(0)  # the first of a group that wants its own company may go anywhere with the key
+    least = np.int64(0)  # The first pod of a self-affine group may use any node that has the topology key.
     for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
         least |= (rows[j, 2] == 0) | (load.totals[rows[j, 0]] > 0)
     for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
@@ -164,9 +164,9 @@ def _bound(kin, load, relations, bounds):
 
 @borrowing_kernel
 def _search(c, allocatable, load, classes, sites, relations, sample, room):
-    """Look at nodes in turn until more than enough would do for a pod of a class; gives how many do. Fills room.rows.
+    """Fill `scratch.rows` with feasible nodes for a class, up to the target, and return their number.
 
-    The next search starts at the one too many, as in kube-scheduler.
+    As in kube-scheduler, the next search starts at the first feasible node beyond the target.
     """
     order, rows, request, requested = sample.order, room.rows, room.request, load.requested
     nodes, wanted, looked, found = order.shape[0], rows.shape[0] - 1, 0, 0
@@ -178,7 +178,7 @@ def _search(c, allocatable, load, classes, sites, relations, sample, room):
         request[r] = classes.amount[REQUEST, r, c] if classes.checked[r] else 0.0
     while looked < nodes:
         node = order[place]
-        # Written out here: a call that hands over all tables takes longer than what it would do.
+        # Inlined by hand: passing all the tables to a function would cost more than the check.
         will_do = allowed[node] & gpus_fit(load.gpus, c, node)
         for r in range(request.shape[0]):
             will_do &= (request[r] <= 0.0) | (requested[r, node] + request[r] <= allocatable[r, node])
@@ -196,7 +196,7 @@ def _search(c, allocatable, load, classes, sites, relations, sample, room):
 
 @borrowing_kernel
 def _asks_of_others(kin, port, relations):
-    """Whether it matters to a pod who is on a node."""
+    """Return whether a pod has host ports or required inter-pod constraints."""
     start = relations.start
     asks = start[CONFLICTING, port] < start[CONFLICTING, port + 1]
     for table in (HARD, WANTED, AWAY):
@@ -206,7 +206,7 @@ def _asks_of_others(kin, port, relations):
 
 @borrowing_kernel
 def _is_welcome(node, kin, port, load, relations, bounds):
-    """Whether a node has the ports, breaks no hard spread constraint, and is near those wanted and no others."""
+    """Return whether a node passes the host port, hard spread, affinity and anti-affinity filters."""
     rows = relations.rows
     for j in range(relations.start[CONFLICTING, port], relations.start[CONFLICTING, port + 1]):
         if load.ports[rows[j, 0], node]:
@@ -225,7 +225,7 @@ def _is_welcome(node, kin, port, load, relations, bounds):
 
 @kernel
 def _score(c, who, total, allocatable, load, classes, sites, relations, scoring, room):
-    """Fill the scores of the nodes found, int64[S], as the scan would if no others were feasible."""
+    """Score the sampled `node_rows`, int64[S], as the scan would if they were the only feasible nodes."""
     resources, found = allocatable.shape[0], who.shape[0]
     size, shape = resources * found, (resources, found)
     amounts, part, some = room.amounts, room.part[:found], room.some[:found]
@@ -261,7 +261,7 @@ def _score(c, who, total, allocatable, load, classes, sites, relations, scoring,
 
 @kernel
 def _ask(requested, request, c, who, used, asked):
-    """Fill float64[R, S] each: what the nodes would hold with a pod of a class, and what it asks for."""
+    """Fill `used` and `pod_request`, float64[R, S], for a pod of class `c` on the sampled nodes."""
     for r in range(used.shape[0]):
         amount = request[r, c]
         for i in range(used.shape[1]):
@@ -277,7 +277,7 @@ def _gather(source, who, target):
 
 @kernel
 def _gathered(kin, who, relations, room):
-    """The relations with the layouts of the nodes found in place of all nodes', as far as scores read them."""
+    """Return the inter-pod tables with the layouts that scores read restricted to the sampled nodes."""
     layouts, found, rows = relations.layout.shape[0], who.shape[0], relations.rows
     layout = room[: layouts * found].reshape((layouts, found))
     for j in range(relations.start[SOFT, kin], relations.start[SOFT, kin + 1]):
@@ -290,12 +290,12 @@ def _gathered(kin, who, relations, room):
     return Relations(layout, relations.counter, relations.seen, relations.logs, relations.start, rows)
 
 
-# -- choice ----------------------------------------------------------------------------------
+# -- Node selection --------------------------------------------------------------------------
 
 
 @kernel
 def _lowest(who, total):
-    """The lowest row of the highest score. who : int64[S] rows in any order"""
+    """Return the lowest row with the highest score. node_rows : int64[S], in any order"""
     best = total.max()
     row = np.int64(_MOST)
     for i in range(who.shape[0]):
@@ -305,7 +305,7 @@ def _lowest(who, total):
 
 @kernel
 def _drawn(who, total, number):
-    """The row of the highest score that a number in [0, 1) picks, in the order of rows."""
+    """Return the node that `draw` in [0, 1) picks among those with the highest score, in row order."""
     best = total.max()
     ties, low, high = 0, np.int64(_MOST), np.int64(0)
     for i in range(who.shape[0]):
@@ -313,7 +313,7 @@ def _drawn(who, total, number):
             ties += 1
             low, high = min(low, who[i]), max(high, who[i])
     wanted = int(number * ties) + 1
-    # The lowest row up to which there are as many: by halves, as sorting takes longer.
+    # Binary search for the tied row with this rank, which is faster than sorting.
     while low < high:
         middle = (low + high) // 2
         upto = 0

@@ -1,6 +1,9 @@
-"""Placing pod after pod by looking at every node: all of a policy's rules in one loop.
+"""Batch placement by a full scan: one compiled loop runs all filters and scores on every node, for each pod.
 
-N nodes, C classes of pods that no rule tells apart.
+A pod costs O(N). The scan keeps no index, so it supports scores that are normalized across nodes, and inter-pod
+constraints.
+
+N nodes, R resources, C classes of pods that are equivalent for every plugin.
 """
 
 from __future__ import annotations
@@ -24,25 +27,24 @@ from k8slab.kernels.scheduling.inter_pod import (
 )
 from k8slab.kernels.scheduling.scores import Asked, resource_fit, score_pairs
 
-# Positions in Scoring.normalized.
+# Indices into Scoring.normalized.
 TAINTS, PREFERENCES, SPREAD, NEIGHBOURS = 0, 1, 2, 3
 NORMALIZED = 4
-# Rows of Classes.key.
+# Rows of PodClasses.key.
 ALLOWED_ROW, BONUS_ROW, TAINTS_ROW, PREFERENCES_ROW, PORTS_KEY, KIN_KEY = 0, 1, 2, 3, 4, 5
 KEYS = 6
-# Rows of Classes.amount.
+# Rows of PodClasses.amount.
 REQUEST, HELD, SCORED, NONZERO = 0, 1, 2, 3
 
 
 class Classes(NamedTuple):
-    """What tells pods apart.
+    """The properties of each pod class.
 
-    amount   : float64[4, R, C]  what they ask for, hold, and count in the strategies' score, as Asked
-               says, and what the node's amount for the strategies grows by
-    adjusted : whether nodes and pods count for anything but requests; if not, all these are alike
-    checked  : bool[R]        the resources that must be free
-    key      : int64[KEYS, C] a class's row in each table of Sites, and the keys of its ports and
-               of its kin in Relations.start
+    amount   : float64[4, R, C]  REQUEST must fit; HELD is added to the node's requested; SCORED is used by the
+               NodeResourcesFit strategies; NONZERO is added to the node's NonZeroRequested
+    adjusted : whether any pod or node counts amounts other than plain requests; if not, the four are equal
+    checked  : bool[R]         the resources that the fit check covers
+    key      : int64[KEYS, C]  the class's row in each of the StaticTables, then its port set and its selector class
     """
 
     amount: Floats
@@ -52,12 +54,12 @@ class Classes(NamedTuple):
 
 
 class Sites(NamedTuple):
-    """What the nodes' own descriptions say to pods: distinct rows, shared by the classes.
+    """The plugin results that depend only on static node attributes. Classes with equal results share a row.
 
-    allowed     : bool[., N]     by the filters that look at nothing else
-    bonus       : float64[., N]  scores that need no normalising, weighted
-    taints      : float64[., N]  PreferNoSchedule taints that aren't tolerated
-    preferences : float64[., N]  weights of the preferred node affinity that matches
+    allowed     : bool[., N]     the result of the static filters
+    bonus       : float64[., N]  the weighted scores that need no normalization
+    taints      : float64[., N]  the number of untolerated PreferNoSchedule taints
+    preferences : float64[., N]  the total weight of the matching preferred node affinity terms
     """
 
     allowed: Mask
@@ -67,13 +69,13 @@ class Sites(NamedTuple):
 
 
 class Load(NamedTuple):
-    """What nodes hold; the scan keeps it up to date.
+    """The mutable state of the nodes.
 
-    requested, nonzero : float64[R, N]
-    ports   : bool[Q, N]  host ports that are taken
-    amounts : int64[A]    counters one after the other, each a slot that stays 0 and then one a domain
-    totals  : int64[T]    sum over each counter
-    gpus    : GPU devices; None if they are not tracked
+    requested, nonzero : float64[R, N]  requested and NonZeroRequested
+    ports  : bool[Q, N]  host ports in use
+    counts : int64[A]    the topology counters, concatenated. Each has one slot that stays 0, then one slot per domain
+    totals : int64[T]    the sum of each counter
+    gpus   : GPU devices; None if they are not tracked
     """
 
     requested: Floats
@@ -86,10 +88,9 @@ class Load(NamedTuple):
 
 @kernel
 def score_share(raw, feasible, weight, total):
-    """Add weight * trunc(100 * raw / the highest feasible raw) to `total`: kube-scheduler's own normalisation.
+    """Add weight * trunc(100 * raw / max feasible raw) to `total`: kube-scheduler's default normalization.
 
-    A negative weight is for where the lowest is best: 100 less the share, of which the
-    100 are left out, as they change no order.
+    Pass a negative weight if lower is better. This omits a constant 100 * weight, which does not affect the ranking.
     """
     most = 0.0
     for i in range(raw.shape[0]):
@@ -103,17 +104,17 @@ def score_share(raw, feasible, weight, total):
 def place_by_scan(
     pods, left, pod_class, allocatable, load, classes, sites, relations, scoring, leaving, draws, stops, chosen
 ):
-    """Place pods one after another, each looking at every node; gives the index of the next pod. Changes `load`.
+    """Place pods in order by scanning every node, and return the index of the next pod. Updates `usage`.
 
-    pods        : (start, stop) of the pods to place now
-    left        : int64[1]  how many have left so far; kept up to date
+    pods        : (start, stop)  the pods to place
+    departed    : int64[1]  the number of departures so far; updated in place
     pod_class   : int32[P]
     allocatable : float64[R, N]
-    leaving     : int64[P], int64[.]  the pods second[: first[p]] have left before pod p comes; both are
-                  empty where none leaves
-    draws       : (random: bool, seed: uint64, pod_row: int64[P])
-    stops       : bool[P]   come back to the caller before a pod that fits nowhere
-    chosen      : int64[P]  filled with node rows, -1 where no node fits
+    departures  : (count: int64[P], order: int64[.])  the pods order[: count[p]] depart before pod p arrives; both are
+                  empty if no pod departs
+    tie_break   : (random: bool, seed: uint64, pod_row: int64[P])
+    stops       : bool[P]   return to the caller if this pod is unschedulable
+    chosen      : int64[P]  output: node rows, -1 for unschedulable pods
     """
     resources, nodes = allocatable.shape
     is_random, seed, pod_row = draws
@@ -169,7 +170,7 @@ def place_by_scan(
 
 @kernel
 def see_off(pod, leaving, left, pod_class, load, classes, relations, chosen):
-    """Take those off their nodes that leave before a pod comes; see place_by_scan."""
+    """Remove the pods that depart before `pod` arrives. See `place_by_scan` for the arguments."""
     leaves_from, leavers = leaving
     while leaves_from.shape[0] and left[0] < leaves_from[pod]:
         gone = leavers[left[0]]
@@ -181,7 +182,7 @@ def see_off(pod, leaving, left, pod_class, load, classes, relations, chosen):
 
 @kernel
 def charge(load, classes, relations, c, row, sign):
-    """A pod of a class comes to a node, or leaves it: sign 1 or -1."""
+    """Add a pod of class `c` to a node (sign 1), or remove it (sign -1)."""
     requested, nonzero = load.requested, load.nonzero
     kin, port = classes.key[KIN_KEY, c], classes.key[PORTS_KEY, c]
     for r in range(requested.shape[0]):
@@ -194,7 +195,7 @@ def charge(load, classes, relations, c, row, sign):
 
 @kernel
 def _ask(requested, request, c, used, asked):
-    """Fill float64[R, N] each: what nodes would hold with a pod of a class, and what it asks for."""
+    """Fill `used` and `pod_request`, float64[R, N], for a pod of class `c` on every node."""
     for r in range(used.shape[0]):
         amount = request[r, c]
         for i in range(used.shape[1]):

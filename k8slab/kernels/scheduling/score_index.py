@@ -1,6 +1,11 @@
-"""Placing pods that come and go: a table of all nodes' points for all classes of pods, under maxima of eight.
+"""Max-tree index of node scores, for a cluster in which pods and nodes come and go.
 
-N nodes, C classes in S strips of 64, R resources; for rules that look at one node at a time.
+Each leaf row holds one node's encoded score for every pod class: the score plus 1, or 0 if the class does not fit. Each
+inner row holds the maxima of its eight children. After changing a node, call `rescore_one` to restore this invariant,
+which costs O(C log N). Choosing a node costs O(log N). The index applies only if a node's score does not depend on
+other nodes.
+
+N nodes, R resources, C pod classes in S strips of 64.
 """
 
 from __future__ import annotations
@@ -21,24 +26,23 @@ from k8slab.kernels.scheduling.scores import Asked, Scoring, score_pairs
 
 
 class Board(NamedTuple):
-    """What decides.
+    """The max-tree, and the inputs from which its leaves are computed.
 
-    points      : int32[S, ., 64]   first a row a node: 1 + its score for a class, 0 where that doesn't fit or there
-                  is no node; then rows with the most of eight of these, then of eight of those, and so on
-    ties        : int32[S, ., 64]   how many nodes below have that, from the first such row on; int32[S, 0, 64] where
-                  ties aren't drawn
-    levels      : int64[L + 1]      the first row of each level, whole eights; the last has few
-    allocatable, requested : float64[N, R]  a node's resources side by side
-    nonzero     : float64[N, R]     what counts as requested for the score of use; float64[0, R] where that is the same
-    amount      : float64[4, R, C]  as kernels.scheduling.scan.Classes.amount
-    allowed     : bool[N, C]        may a class use a node, as far as both are described
-    bonus       : float64[N]        a score that depends on the node alone
-    liked       : int32[N, C]       one that hangs on the class, too, not below -bonus; int32[0, C] for none
-    most        : float64[R]        the most that a class asks for
-    largest     : float64[R]        the most that a node has
-    scoring     : how scores are computed; None where `pair` says it, so that it isn't even compiled
-    pair        : the same as a sum over two resources, which is faster; None where they aren't one
-    weights     : float64[2, 4]     as Pair.weight, of use alone and of balance alone
+    encoded     : int32[S, ., 64]  the leaf rows, 0 for unused ones, followed by each level of inner rows
+    ties        : int32[S, ., 64]  by inner row: the number of nodes with its maximum; int32[S, 0, 64] unless ties are
+        random
+    levels      : int64[L + 1]     the first row of each level, a multiple of eight; the top level has several rows
+    allocatable, requested : float64[N, R]
+    nonzero     : float64[N, R]    NonZeroRequested, for the allocation score; float64[0, R] if it equals `requested`
+    amount      : float64[4, R, C] see `scan.PodClasses`
+    allowed     : bool[N, C]       the result of the static filters
+    bonus       : float64[N]       a score that depends only on the node
+    class_bonus : int32[N, C]      a static score that also depends on the class, at least -bonus; int32[0, C] for none
+    max_request : float64[R]       the largest request of any class
+    largest     : float64[R]       the largest allocatable amount of any node
+    scoring     : the general scorer; None if `fused` applies, so that it is not compiled
+    fused       : the faster two-resource scorer; None if it does not apply
+    weights     : float64[2, 4]    fused scorer weights for the allocation score alone and the balance score alone
     gpus        : GPU devices, None if they are not tracked. The state records allocations: `held` is two scratch rows
     """
 
@@ -61,14 +65,14 @@ class Board(NamedTuple):
 
 
 class Promises(NamedTuple):
-    """Nodes that waiting pods were promised, K of them, while n pods have their turn.
+    """The K pending pods that have a nominated node, during a batch of n pods.
 
-    pod, node, priority : int64[K]  the state's row of each pod, and the board's of its node; -1 once it has a node
-    held  : float64[K, R]  what it will hold there
-    turn  : int64[n]       the priority of each pod whose turn it is
-    kept  : float64[N, R]  to work with, 0 between two pods
-    shut  : int32[K]       the same: the points of nodes that one pod may not have
-    gpu_want : int64[K]    the GPU device units that each requests
+    pod, node, priority : int64[K]  the pod's row in the state (-1 once it is placed), its index node and its priority
+    held           : float64[K, R]  the resources that each pod will hold
+    batch_priority : int64[n]       the priority of each pod in the batch
+    reserved       : float64[N, R]  scratch; 0 between pods
+    masked         : int32[K]       scratch: the encoded scores of the nodes that are masked for the current pod
+    gpu_request    : int64[K]       the GPU device units that each pod requests
     """
 
     pod: npt.NDArray[np.int64]
@@ -83,7 +87,7 @@ class Promises(NamedTuple):
 
 @kernel
 def scratch_for(board):
-    """What `rescore_one` works with."""
+    """Allocate the scratch buffers for `rescore_one`."""
     _, resources, classes = board.amount.shape
     return (
         np.empty((4, resources, classes)),
@@ -95,13 +99,13 @@ def scratch_for(board):
 
 @inlined_kernel
 def points_of(board, node, c):
-    """1 + a node's score for a class, 0 where that doesn't fit."""
+    """Return a node's score for a class plus 1, or 0 if the class does not fit."""
     return board.points[c // LANES, node, c % LANES]
 
 
 @borrowing_kernel
 def _score_by_plugins(board, node, scoring, scratch):
-    """Fill the last of `scratch` with the node's points, whether a pod fits or not."""
+    """Write a node's encoded scores to the last scratch buffer with the general scorer, ignoring the fit."""
     wide, part, total, points = scratch[0], scratch[1], scratch[2], scratch[3][0]
     can, used, held_used, nonzero_used = wide[0], wide[1], wide[2], wide[3]
     amount, has, holds = board.amount, board.allocatable[node], board.requested[node]
@@ -125,7 +129,7 @@ def _score_by_plugins(board, node, scoring, scratch):
 
 @inlined_kernel
 def _score_by_pair(board, node, pair, scratch):
-    """As `_score_by_plugins`: at once, or first the use of what is scored, then the balance of what is held."""
+    """Like `_score_general`, with the fused scorer. Takes two passes if NonZeroRequested is tracked."""
     has, holds, extra = board.allocatable[node], board.requested[node], board.bonus[node]
     points, balance = scratch[3][0], scratch[3][1]
     if board.nonzero.shape[0] == 0:
@@ -141,7 +145,7 @@ def _score_by_pair(board, node, pair, scratch):
 
 @inlined_kernel
 def _score(board, node, scoring, pair, scratch):
-    # Each asked by itself, as numba leaves out what would use a None.
+    # Numba prunes a call for None only if it is under its own test.
     if scoring is not None:
         _score_by_plugins(board, node, scoring, scratch)
     if pair is not None:
@@ -150,13 +154,13 @@ def _score(board, node, scoring, pair, scratch):
 
 @borrowing_kernel
 def rescore_one(board, node, scratch):
-    """A node holds more or less than before, or is described otherwise."""
+    """Recompute a node's leaf and its ancestors, after its usage or attributes changed."""
     request, part, points = board.amount[REQUEST], scratch[1], scratch[3][0]
     _score(board, node, board.scoring, board.pair, scratch)
     if board.liked.shape[0] > 0:
         for c in range(points.shape[0]):
             points[c] += board.liked[node, c]
-    # Floats that say whether it fits: booleans are an eighth as wide, and would end SIMD.
+    # Feasibility is stored as floats, because mixing in one-byte booleans would prevent vectorization.
     for c in range(part.shape[0]):
         part[c] = 1.0 if board.allowed[node, c] & gpus_fit(board.gpus, c, node) else 0.0
     for r in range(request.shape[0]):
@@ -174,7 +178,7 @@ def rescore_one(board, node, scratch):
 
 @inlined_kernel
 def _raise(board, node, strip):
-    """Carry a node's new points for a strip of classes up, as far as that changes anything."""
+    """Propagate one strip of a node's leaf toward the root, until an ancestor is unchanged."""
     rows, ties, levels, first = board.points[strip], board.ties[strip], board.levels, board.levels[1]
     for level in range(levels.shape[0] - 2):
         node //= FANOUT
@@ -191,7 +195,7 @@ def _raise(board, node, strip):
 
 @kernel
 def rescore(nodes, board):
-    """Take in that these nodes changed. nodes : int64[]"""
+    """Rescore nodes that changed. nodes : int64[.]"""
     scratch = scratch_for(board)
     for i in range(nodes.shape[0]):
         rescore_one(board, nodes[i], scratch)
@@ -199,9 +203,14 @@ def rescore(nodes, board):
 
 @borrowing_kernel
 def put_amounts(nodes, amounts, units, column):
-    """Write these nodes' amounts into a column of the board; gives how many changed, -1 if one isn't in whole units.
+    """Write the amounts of some nodes to an array of the index, and return the number of values that changed.
 
-    nodes : int64[n]; amounts : int64[n, R]; units : int64[R, 1]; column : float64[N, R], of no use after -1
+    Returns -1 if an amount is not a multiple of its unit. `column` is then invalid.
+
+    nodes   : int64[n]
+    amounts : int64[n, R]
+    units   : int64[R, 1]
+    column  : float64[N, R]  output
     """
     changed = 0
     for i in range(nodes.shape[0]):
@@ -216,9 +225,9 @@ def put_amounts(nodes, amounts, units, column):
 
 @inlined_kernel
 def best_node(board, c, draw):
-    """One of the best nodes for a class, -1 if it fits nowhere: the lowest row, or what `draw` in [0, 1) picks.
+    """Return the best node for a class, or -1 if it fits no node.
 
-    draw : below 0 for the lowest
+    draw : in [0, 1) to pick among tied nodes, or negative for the lowest row
     """
     rows, ties, levels, lane = board.points[c // LANES], board.ties[c // LANES], board.levels, c % LANES
     top, best, rank = levels.shape[0] - 2, np.int32(0), np.int64(0)
@@ -247,13 +256,13 @@ def best_node(board, c, draw):
 
 @inlined_kernel
 def _ties_of(row, ties, first, lane):
-    """How many nodes at or below a row have its most; 1 where that isn't counted. first : the first row counted"""
+    """Return how many nodes at or under a row have its maximum; 1 if not counted. first : the first inner row"""
     return np.int64(ties[row - first, lane]) if row >= first and ties.shape[0] > 0 else np.int64(1)
 
 
 @inlined_kernel
 def charge(board, node, c, sign):
-    """A pod of a class comes to a node, or goes; `rescore_one` is for the caller."""
+    """Add a pod of class `c` to a node (sign 1), or remove it (sign -1). The caller must rescore the node."""
     for r in range(board.amount.shape[1]):
         board.requested[node, r] += sign * board.amount[HELD, r, c]
     for r in range(board.amount.shape[1] if board.nonzero.shape[0] else 0):
@@ -262,7 +271,7 @@ def charge(board, node, c, sign):
 
 @borrowing_kernel
 def draw_for(pod_row, draws):
-    """What picks a pod's node among equals, see `best_node`. draws : (whether any is drawn: bool, seed: uint64)"""
+    """Return a pod's `draw` for `best_node`. tie_break : (random: bool, seed: uint64)"""
     return draw01(draws[1], pod_row) if draws[0] else -1.0
 
 
@@ -274,9 +283,9 @@ def _set_points(board, node, c, points):
 
 @borrowing_kernel
 def shut_promised(pod, priority, c, board, promises):
-    """Shut nodes to a pod where it has no room beside others that they were promised to and that matter as much.
+    """Mask the nodes where a pod does not fit next to the nominated pods of equal or higher priority.
 
-    Gives the node that it was promised itself if it fits there, which it then has, whatever the points; else -1.
+    Returns the pod's own nominated node if it fits there, or else -1. That node wins regardless of its score.
     """
     own, kept = np.int64(-1), promises.kept
     for k in range(promises.pod.shape[0]):
@@ -316,7 +325,7 @@ def _lacks_devices(gpus: Gpus | None, node: int, pod: int, priority: int, c: int
 
 @borrowing_kernel
 def open_promised(pod, placed, c, board, promises):
-    """Open them again; a pod that has a node now waits for none."""
+    """Restore the masked nodes, and clear the pod's nomination if it was placed."""
     for k in range(promises.pod.shape[0]):
         if promises.shut[k] > 0:
             _set_points(board, promises.node[k], c, promises.shut[k])
@@ -326,12 +335,12 @@ def open_promised(pod, placed, c, board, promises):
 
 @kernel
 def place_each(pod_class, pod_row, board, draws, promises, chosen):
-    """Decide on pods one after another, each on what the others left.
+    """Place pods in order, charging each to its node before the next.
 
     pod_class, pod_row : int64[n]
-    draws     : see `draw_for`
-    promises  : None where nobody was promised a node
-    chosen    : int64[n]  filled with node rows, -1 where no node fits
+    tie_break   : see `draw_for`
+    nominations : None if no pod has a nominated node
+    chosen      : int64[n]  output: index nodes, -1 for unschedulable pods
     """
     scratch = scratch_for(board)
     for i in range(pod_class.shape[0]):

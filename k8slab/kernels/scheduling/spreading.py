@@ -1,6 +1,7 @@
-"""Placing pods that ask to be spread softly: for each, all feasible nodes of a table are compared.
+"""Placement on a score index for pods with soft topology spread constraints.
 
-The score is that of policies.plugins.PodTopologySpread, added to the points of a Board; see kernels.scheduling.score_index.
+The PodTopologySpread score is normalized across nodes, so the index cannot store it. It is computed for all feasible
+nodes and added to their indexed scores, at a cost of O(N) per pod and constraint. See `score_index`.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ from k8slab.kernels.scheduling.score_index import (
 
 
 class Spreads(NamedTuple):
-    """The ScheduleAnyway constraints of a board's C classes, K in all, and whom they count.
+    """The K ScheduleAnyway constraints of C pod classes, and the counts of the pods that they select.
 
-    first  : int64[C + 1]  those of class c are first[c] to first[c + 1]
-    key    : int64[K]      a row of `domain`
-    host   : bool[K]       whether the key is the host's name: each node is counted by itself
-    group  : int64[K]      a row of `here`
-    skew   : float64[K]    maxSkew - 1
-    domain : int64[T, N]   by topology key and node of the board: its domain, from 1 on; 0 where it lacks the key
-    here   : int64[G, M]   how many pods of a group each node row of the state holds; as it was when all is over
-    counts : int64[C, G]   1 where a class's pods belong to a group
-    weight : int           the plug-in's
+    first        : int64[C + 1]  class c has the constraints first[c] to first[c + 1]
+    key          : int64[K]      the topology key, as a row of `domain`
+    host         : bool[K]       whether the key is the hostname, so that each node is its own domain
+    group        : int64[K]      the selector, as a row of `match_counts`
+    skew         : float64[K]    maxSkew - 1
+    domain       : int64[T, N]   by topology key and index node: the domain, from 1; 0 if the node lacks the key
+    match_counts : int64[G, M]   the matching pods on each node row of the state; restored after each batch
+    matches      : int64[C, G]   1 if a selector matches the pods of a class
+    weight       : int           the plugin's weight
     """
 
     first: Ints
@@ -52,7 +53,11 @@ class Spreads(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """What is worked with. node : int64[N], the feasible; raw, points : float64[N], of these; held : int64[2, D + 1]"""
+    """Scratch buffers.
+
+    node, raw, encoded : int64[N], float64[N], float64[N]  the feasible nodes, their raw spread and their encoded scores
+    by_domain          : int64[2, D + 1]  the matching pods in each domain, and 1 if it has a feasible node
+    """
 
     node: Ints
     raw: Floats
@@ -62,7 +67,7 @@ class _Room(NamedTuple):
 
 @borrowing_kernel
 def _feasible(column, board, count, room):
-    """List the nodes on which a class fits; gives how many. count : of the board's nodes"""
+    """List the feasible nodes for a class among the first `count` of the index, and return their number."""
     found = 0
     for node in range(count):
         points = points_of(board, node, column)
@@ -74,7 +79,7 @@ def _feasible(column, board, count, room):
 
 @borrowing_kernel
 def _by_domain(domain, here, rows, found, room):
-    """Count into held[0] how many pods each domain holds; gives in how many domains feasible nodes are."""
+    """Count the matching pods in each domain, and return the number of domains that have a feasible node."""
     held, size = room.held, 0
     held[:] = 0
     for node in range(rows.shape[0]):
@@ -88,7 +93,7 @@ def _by_domain(domain, here, rows, found, room):
 
 @borrowing_kernel
 def _crowd(c, rows, spreads, found, room):
-    """Add up raw: over constraints, matching pods * ln(domains + 2) + maxSkew - 1, before it is rounded."""
+    """Compute the unrounded raw score: the sum over constraints of matching pods * ln(domains + 2) + maxSkew - 1."""
     for k in range(spreads.first[c], spreads.first[c + 1]):
         domain, here, host = spreads.domain[spreads.key[k]], spreads.here[spreads.group[k]], spreads.host[k]
         each = math.log((found if host else _by_domain(domain, here, rows, found, room)) + 2)
@@ -101,7 +106,7 @@ def _crowd(c, rows, spreads, found, room):
 
 @borrowing_kernel
 def _best_spread(c, column, board, rows, spreads, draw, room):
-    """As churn.best_node, where the emptiest feasible node gets 100 more points and the fullest 100 * least / most."""
+    """Like `best_node`, with the spread score added: 100 for the lowest raw score, 100 * min / max for the highest."""
     found = _feasible(column, board, rows.shape[0], room)
     _crowd(c, rows, spreads, found, room)
     raw, least, most = room.raw, np.inf, 0.0
@@ -132,9 +137,10 @@ def _count(c, row, spreads, by):
 
 @kernel
 def place_spread(pod_class, column, pod_row, board, rows, spreads, draws, promises, chosen):
-    """As churn.place_each, where some classes have constraints.
+    """Like `score_index.place_each`, for a batch in which some classes have soft spread constraints.
 
-    column : int64[C]  each class's on the board; rows : int64[N] the state's row of each of its nodes
+    column : int64[C]  the index column of each class
+    rows   : int64[N]  the state's row of each index node
     """
     nodes, scratch = rows.shape[0], scratch_for(board)
     held = np.empty((2, spreads.domain.max() + 1 if nodes else 1), dtype=np.int64)
@@ -156,7 +162,7 @@ def place_spread(pod_class, column, pod_row, board, rows, spreads, draws, promis
             _count(c, rows[chosen[i]], spreads, 1)
         if promises is not None:
             open_promised(pod_row[i], chosen[i] >= 0, column[c], board, promises)
-    # Whether they are bound there is for the state to say.
+    # Restore the counts. They are updated from the state if the caller binds these pods.
     for i in range(pod_class.shape[0]):
         if chosen[i] >= 0:
             _count(pod_class[i], rows[chosen[i]], spreads, -1)

@@ -1,6 +1,11 @@
-"""Placing pod after pod by a tree of scores: all nodes for all classes of pods, under maxima.
+"""Batch placement with a max-tree of node scores.
 
-N nodes, C classes, R resources; for rules that look at one node at a time.
+Each leaf row holds one node's encoded score for every pod class: the score plus 1, or 0 if the class does not fit. Each
+inner row holds the maxima of its eight children and, for random tie-breaking, the number of nodes that have them.
+Choosing a node descends the tree in O(log N). Binding a pod rescores one leaf and updates its ancestors in
+O(C log N). The tree applies only if a node's score does not depend on other nodes.
+
+N nodes, C pod classes, R resources, K node kinds (nodes with equal static filter results).
 """
 
 from __future__ import annotations
@@ -34,21 +39,18 @@ from k8slab.kernels.scheduling.scores import Asked, score_pairs
 
 
 class Tree(NamedTuple):
-    """Scores of all nodes for all classes, under maxima of eight.
+    """The encoded scores of all nodes for all classes, under an 8-ary max-tree.
 
-    A level's rows are cut into strips of 64 classes, and the strips of eight rows below one parent lie
-    together: what a change looks at is one stretch of memory, and what a pod looks at 512 bytes of it.
+    Rows are split into strips of 64 classes, and the strips of eight siblings are adjacent. An update therefore reads
+    one contiguous block per level, and a lookup reads 512 bytes of it.
 
-    best   : uint8, uint16 or uint32 [S, 64]  level 0 holds a row a node: 1 + its score, 0 where a
-             class doesn't fit
-    few    : uint8[., 64]   in levels 1 and 2, how many nodes below a row have its best; none
-             unless ties are drawn
-    many   : uint16[., 64]  the same in the levels above
-    offset : int64[L + 1]   first row of each level, whole eights. The last level has some rows, which are looked
-             at one by one: that costs a pod less than levels above them cost each change
-    strips : int            how many make a row
-    was, had_few, had_many : as best, few and many, [1, 64]  scratch: what a strip was that changed, where
-             ties are drawn
+    best      : uint8, uint16 or uint32 [., 64]  level 0 has one row per node
+    low_ties  : uint8[., 64]   levels 1 and 2: how many nodes under a row have its maximum; empty unless ties are random
+    high_ties : uint16[., 64]  the same for the higher levels
+    offset    : int64[L + 1]   the first row of each level, a multiple of eight. The top level has several rows, because
+                scanning them per lookup is cheaper than maintaining more levels per update
+    strips    : int            strips per row
+    old_best, old_low_ties, old_high_ties : [1, 64]  scratch for random ties: the previous values of a changed strip
     """
 
     best: npt.NDArray[Any]
@@ -62,18 +64,18 @@ class Tree(NamedTuple):
 
 
 class Leaves(NamedTuple):
-    """What the nodes' rows are computed from.
+    """The inputs from which leaf rows are computed.
 
-    allocatable, requested : float64[N, R]  a node's resources side by side
-    request : float64[R, C]
-    most    : float64[R]     the most that any class asks for
-    allowed : int32[K, C]    -1 where a class may use nodes of that kind, else 0
-    kind    : int32[N]
-    bonus   : float64[N]     a score that depends on the node alone
-    like    : int32[N]       a node that has the same allocatable, kind, bonus and size: a few nodes' descriptions stay
-              in the processor's cache, all nodes' don't
-    points  : what else their scores hang on
-    gpus    : GPU devices, with requests by column; None if they are not tracked
+    allocatable, requested : float64[N, R]
+    request        : float64[R, C]
+    max_request    : float64[R]   the largest request of any class
+    allowed        : int32[K, C]  -1 if a class may use nodes of a kind, else 0
+    kind           : int32[N]
+    bonus          : float64[N]   a score that depends only on the node
+    representative : int32[N]     a node with the same allocatable, kind, bonus and size class. Reading only these few
+                     nodes keeps the static data in the CPU cache
+    fixed_point    : the constants for fixed-point scoring
+    gpus           : GPU devices, with requests by tree column; None if they are not tracked
     """
 
     allocatable: Floats
@@ -89,11 +91,11 @@ class Leaves(NamedTuple):
 
 
 class Classes(NamedTuple):
-    """All classes of pods, and how those that have no column in the tree find a node.
+    """All A pod classes, including those that have no column in the tree.
 
-    column  : int32[A]     the class's column in the tree, -1 for none: these ask the blocks
+    column  : int32[A]       the class's tree column, or -1 if it uses the blocks
     request : float64[R, A]
-    allowed : int32[K, A]  see Leaves
+    allowed : int32[K, A]    see LeafInputs
     """
 
     column: npt.NDArray[np.int32]
@@ -103,13 +105,13 @@ class Classes(NamedTuple):
 
 @inlined_kernel
 def _strip_of(tree, level, row, strip):
-    """Where a strip of a level's row stands in `best`."""
+    """Return the index in `best` of one strip of a row."""
     return (tree.offset[level] + (row & -FANOUT)) * tree.strips + strip * FANOUT + (row & (FANOUT - 1))
 
 
 @inlined_kernel
 def _score_by_pair(node, leaves, pair, points, tree):
-    """Fill a node's row: 1 + its score for every class, 0 where that doesn't fit. points : int32[C], scratch"""
+    """Fill a node's leaf row with the fused scorer. encoded : int32[C], scratch"""
     like = leaves.like[node]
     has, holds, extra, kind = leaves.allocatable[like], leaves.requested[node], leaves.bonus[like], leaves.kind[like]
     request, first = leaves.request, _strip_of(tree, 0, node, 0)
@@ -135,7 +137,7 @@ def _clear_without_devices(gpus: Gpus | None, node: int, best: npt.NDArray[Any],
 
 @borrowing_kernel
 def _clear_too_large(ask, left, best, first):
-    """0 in a node's row for who asks for more than is left. first : its first strip"""
+    """Mark the classes that request more than `free` as infeasible. first : the first strip of the node's row"""
     for strip in range(ask.shape[0] // LANES):
         row, asked = best[first + strip * FANOUT], ask[strip * LANES : (strip + 1) * LANES]
         for c in range(row.shape[0]):
@@ -144,7 +146,7 @@ def _clear_too_large(ask, left, best, first):
 
 @borrowing_kernel
 def _write_row(node, leaves, points, best, first):
-    """A node's row is its points, but 0 for the classes that don't fit. first : its first strip"""
+    """Write encoded scores to a node's leaf row, with 0 for infeasible classes. first : the row's first strip"""
     for c in range(points.shape[0]):
         best[first + c // LANES * FANOUT, c % LANES] = points[c] & leaves.allowed[leaves.kind[node], c]
     for r in range(leaves.request.shape[0]):
@@ -155,7 +157,7 @@ def _write_row(node, leaves, points, best, first):
 
 @kernel
 def _score_by_kernels(node, leaves, scoring, points, wide, tree):
-    """As `_score_by_pair`, for any scores. wide : float64[2 * R + 2, C], scratch."""
+    """Fill a node's leaf row with the general score kernels. buffers : float64[2 * R + 2, C], scratch"""
     request = leaves.request
     resources = request.shape[0]
     used, can, part, total = wide[:resources], wide[resources : 2 * resources], wide[-2], wide[-1]
@@ -175,7 +177,7 @@ def _score_by_kernels(node, leaves, scoring, points, wide, tree):
 
 @inlined_kernel
 def _raise_family(tree, level, parent, strip, is_drawn):
-    """Take in a strip of a level's eight rows below a row of the next; gives whether that changed."""
+    """Recompute one strip of a parent from its eight children at `level`, and return whether it changed."""
     rows, few, many, was, had = tree.best, tree.few, tree.many, tree.was, tree.had_few
     child, row = _strip_of(tree, level, parent * FANOUT, strip), _strip_of(tree, level + 1, parent, strip)
     if not is_drawn:
@@ -193,7 +195,7 @@ def _raise_family(tree, level, parent, strip, is_drawn):
 
 @inlined_kernel
 def _carry(tree, level, index, strip):
-    """Take in a changed strip in the row above it, where ties are drawn; gives whether that changed."""
+    """Update one strip of a parent from the child that changed, and return whether it changed. Random ties only."""
     rows, few, many, was, had_few, had_many = tree.best, tree.few, tree.many, tree.was, tree.had_few, tree.had_many
     child, row = _strip_of(tree, level, index, strip), _strip_of(tree, level + 1, index // FANOUT, strip)
     uncounted = tree.offset[1] * tree.strips
@@ -212,7 +214,7 @@ def _carry(tree, level, index, strip):
 
 @inlined_kernel
 def raise_change(tree, node, is_drawn):
-    """Carry a node's new row up the tree, as far as it changes anything."""
+    """Propagate a node's new leaf row toward the root, until an ancestor is unchanged."""
     for strip in range(tree.strips if tree.offset.shape[0] > 2 else 0):
         index, level = node // FANOUT, 1
         changed = _raise_family(tree, 0, index, strip, is_drawn)
@@ -227,7 +229,7 @@ def raise_change(tree, node, is_drawn):
 
 @inlined_kernel
 def _count(tree, level, eight, c, best, is_drawn):
-    """How many nodes below eight rows of a level have a class's best score; or rows, where none is drawn."""
+    """Count the nodes under eight siblings that have the best score; the rows instead, unless ties are random."""
     rows, few, many, lane = tree.best, tree.few, tree.many, c % LANES
     first = _strip_of(tree, level, eight * FANOUT, c // LANES)
     below = first - tree.offset[1] * tree.strips
@@ -240,7 +242,7 @@ def _count(tree, level, eight, c, best, is_drawn):
 
 @inlined_kernel
 def _pick(tree, level, parent, c, best, is_drawn, rank):
-    """Which row of a level, of the eight below `parent`, has the tied node of this rank, and its rank there."""
+    """Return the child of `parent` that contains the tied node with this rank, and the node's rank within it."""
     rows, few, many, lane = tree.best, tree.few, tree.many, c % LANES
     first = _strip_of(tree, level, parent * FANOUT, c // LANES)
     below = first - tree.offset[1] * tree.strips
@@ -257,7 +259,7 @@ def _pick(tree, level, parent, c, best, is_drawn, rank):
 
 @inlined_kernel
 def _pick_top(tree, c, is_drawn, draw):
-    """The best score of a class, the eight rows of the last level that have the node, and its rank there."""
+    """Return a class's best score, the top-level sibling group with the chosen node, and the node's rank in it."""
     top = tree.offset.shape[0] - 2
     eights = (tree.offset[top + 1] - tree.offset[top]) // FANOUT
     best = highest(tree.best, _strip_of(tree, top, 0, c // LANES), c % LANES)
@@ -280,12 +282,12 @@ def _pick_top(tree, c, is_drawn, draw):
 
 @inlined_kernel
 def _fetch_family(tree, level, parent, leaves):
-    """Have fetched what a change of one of a level's eight rows below `parent` will ask for.
+    """Prefetch the data for an update of any of the eight children of `parent`.
 
-    Before it is known which of them it will be, but after those few numbers were asked for that tell which.
+    Call this after the loads that select the child, so that the prefetches do not delay them.
     """
     first = _strip_of(tree, level, parent * FANOUT, 0) * LANES
-    # Of long rows the processor foresees the rest.
+    # The hardware prefetcher covers the rest of a long row.
     for k in range(min(tree.strips, 4) * FANOUT):
         fetch(tree.best, first + k * LANES)
     if level == 0:
@@ -297,7 +299,7 @@ def _fetch_family(tree, level, parent, leaves):
 
 @inlined_kernel
 def descend(tree, leaves, c, is_drawn, draw):
-    """The node row of the class's best score: the lowest, or the one that `draw` in [0, 1) picks; -1 for none."""
+    """Return the best node for a class, or -1. Ties go to the lowest row, or to the one that `draw` in [0, 1) picks."""
     best, row, rank = _pick_top(tree, c, is_drawn, draw)
     for level in range(tree.offset.shape[0] - 2, -1, -1):
         family = row
@@ -309,9 +311,10 @@ def descend(tree, leaves, c, is_drawn, draw):
 
 @kernel
 def fill_tree(tree, leaves, scoring, pair, alike, first, is_drawn):
-    """Fill the tree for the cluster as it is.
+    """Build the tree from the current cluster, scoring each group of identical nodes once.
 
-    alike : int32[N]  the same number for nodes whose rows are equal; first : int64[.]  a node of each
+    node_group : int32[N]  equal for nodes with equal leaf rows
+    first      : int64[.]  one node of each group
     """
     points, wide = _scratch(leaves.request)
     for i in range(first.shape[0]):
@@ -337,18 +340,18 @@ def _scratch(request):
     return np.empty(classes, np.int32), np.empty((2 * resources + 2, classes))
 
 
-# What interrupts a run: all pods placed, a pod that fits nowhere, a node to score by kernels that
-# need memory, blocks that are full.
+# Why the inner loop returned: all pods are placed, a pod is unschedulable, a node needs the score kernels that allocate
+# memory, or the blocks are full.
 _DONE, _STOPPED, _UNSCORED, _FULL = 0, 1, 2, 3
 
 
 @inlined_kernel
 def _settle(node, tree, leaves, blocks, pair, is_drawn, points):
-    """Take in that a node holds more or less than before, as far as that needs no memory; gives what is left to do."""
+    """Update the tree and blocks after a node's usage changed, without allocating memory. Return a status code."""
     if points.shape[0]:
         if pair is None:
             return _UNSCORED
-        # Asked again so that numba leaves it out where there is none.
+        # Numba prunes the call for None only if it is under its own test.
         if pair is not None:
             _score_by_pair(node, leaves, pair, points, tree)
         raise_change(tree, node, is_drawn)
@@ -359,7 +362,8 @@ def _settle(node, tree, leaves, blocks, pair, is_drawn, points):
 
 @borrowing_kernel
 def _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draws, stops, chosen, points):
-    """Place pods from at[0] on until something interrupts, and say what; at[2] is the node concerned."""
+    """Place pods from cursor[0] on, and return the status code that ended the loop. cursor[2] is the last changed node.
+    """
     is_drawn, seed, pod_row = draws
     leaves_from, leavers = leaving
     requested, request, column = leaves.requested, classes.request, classes.column
@@ -397,7 +401,7 @@ def _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draw
 
 @kernel
 def _finish(node, tree, leaves, blocks, scoring, pair, is_drawn, points, wide):
-    """Do what `_settle` left to do about a node."""
+    """Complete the update of a node with the steps that allocate memory."""
     if scoring is not None:
         _score_by_kernels(node, leaves, scoring, points, wide, tree)
         raise_change(tree, node, is_drawn)
@@ -407,7 +411,7 @@ def _finish(node, tree, leaves, blocks, scoring, pair, is_drawn, points, wide):
 
 @kernel
 def rescore(nodes, tree, leaves, blocks, scoring, pair, is_drawn):
-    """Take in that the caller changed what these nodes hold. nodes : int64[]"""
+    """Update the tree and blocks after the caller changed the usage of these nodes. nodes : int64[.]"""
     points, wide = _scratch(leaves.request)
     for i in range(nodes.shape[0]):
         if _settle(nodes[i], tree, leaves, blocks, pair, is_drawn, points) != _DONE:
@@ -416,22 +420,19 @@ def rescore(nodes, tree, leaves, blocks, scoring, pair, is_drawn):
 
 @kernel
 def place_by_tree(at, stop, pod_class, classes, tree, leaves, blocks, scoring, pair, leaving, draws, stops, chosen):
-    """Place pods one after another by a filled tree, and keep tree, blocks and what nodes hold in step.
+    """Place pods in order, keeping the tree, the blocks and node usage up to date.
 
-    A placement changes one node, so one row is scored again, for all classes at once,
-    and carried up: the cost of a pod hardly knows how many nodes there are.
-
-    at        : int64[3]  the next pod, the next to leave; afterwards how far it came, which is before
-                `stop` where a pod stops it
-    pod_class : int32[P]
-    blocks    : Blocks, or None where all classes have a column
-    scoring, pair : Scoring and None, or None and Pair where the scores are that sum; only then there can
-                be blocks. None is a type of its own to numba, so what would use it isn't even compiled
-    leaving   : int64[P], int64[.]  the pods second[: first[p]] have left before pod p comes, in this
-                order; both are empty where none leaves
-    draws     : (random: bool, seed: uint64, pod_row: int64[P])
-    stops     : bool[P]   come back to the caller before a pod that fits nowhere
-    chosen    : int64[P]  filled with node rows, -1 where no node fits
+    cursor     : int64[3]  the next pod, the next departure and a scratch node row; updated in place. cursor[0] ends
+                 below `stop` if a pod in `stops` is unschedulable
+    pod_class  : int32[P]
+    blocks     : Blocks, or None if every class has a column
+    scoring, fused : exactly one is None; blocks require `fused`. Numba does not compile the branches for a None
+        argument
+    departures : (count: int64[P], order: int64[.])  the pods order[: count[p]] depart before pod p arrives; both are
+                 empty if no pod departs
+    tie_break  : (random: bool, seed: uint64, pod_row: int64[P])
+    stops      : bool[P]   return to the caller if this pod is unschedulable
+    chosen     : int64[P]  output: node rows, -1 for unschedulable pods
     """
     points, wide = _scratch(leaves.request)
     while True:
