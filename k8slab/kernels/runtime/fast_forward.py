@@ -1,6 +1,14 @@
-"""Living through the comings, waits and goings of pods: who is tried when, on a table of nodes' points.
+"""Fast-forwarding: a compiled event loop over pod arrivals, scheduling attempts, completions and node joins.
 
-N nodes, C classes, as in kernels.scheduling.score_index; columns as in kernels.runtime.fast_forward_columns.
+The loop merges the sorted inputs with a heap of the completions of pods that it binds, and places pods with a score
+index. It records events in a buffer and does not change the cluster state. Each binding, completion or join costs one
+index update. A pending pod is retried only after a completion or a join, and is first tested on the affected nodes
+only.
+
+The events equal those of the normal event loop. The loop stops before any time step in which another controller would
+act. If it detects that during a step, it rolls the step back.
+
+N nodes and C classes, as in `kernels.scheduling.score_index`. `fast_forward_columns` defines the inputs and results.
 """
 
 from __future__ import annotations
@@ -39,27 +47,28 @@ from k8slab.kernels.scheduling.score_index import (
 )
 
 MAX = np.int64(2**63 - 1)
-# The counters of Desk.counts: rows told, ends and arrivals that are past, timers, nodes freed in this instant, pods
-# tried in it, pods that wait, the next sequence number, all tries, first refusals, nodes that came, those that grew
-# idle, the next look of Rounds; of Arrears the nodes that may be asked for, the pods noted, when such a node may join.
+# Indices into LoopBuffers.counts: events emitted, input completions and arrivals consumed, heap size, nodes freed and
+# pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
+# underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
+# recorded, and the earliest time at which a requested node can join.
 TOLD, PAST_ENDS, CAME, TIMERS, FREED, BATCH, WAITS, SEQUENCE, TRIES, REFUSED, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
 IDLE, LOOK_NS, ASKED, NOTED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
-# Where more wait, whoever looks around does it himself: he tries nodes once a class, not once a pod.
+# With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 FEW = 256
 
 
 class Desk(NamedTuple):
-    """What is worked with.
+    """The scratch buffers of the loop. "Pod index" means an index into the input's `pods`.
 
-    counts  : int64[COUNTERS]
-    timers  : int64[3, n + W]  a heap of when, whose row, whose place among the pods
-    where   : int64[n + W]     the table's node that a pod was put on here, -1 for none
-    window  : int64[n + W]     in which its back-off ends
-    batch   : int64[n + W]     places of those that are tried in this instant
-    refused : int64[n + W]     places of those that were refused in it
-    freed   : int64[D + n + W + J] nodes where pods ended in it, or that came
-    node, kind : int64[K]      of the rows told, by the table's numbers
-    free    : int64[R]         of an upcoming node that is being filled
+    counts    : int64[COUNTERS]
+    timers    : int64[3, n + W]  a heap of completion time, pod row and pod index
+    bound_to  : int64[n + W]     the index node to which the loop bound each pod, or -1
+    window    : int64[n + W]     the window in which each pod's backoff ends
+    batch     : int64[n + W]     the indices of the pods attempted in this step
+    failed    : int64[n + W]     the indices of the pods that failed in this step
+    freed     : int64[D + n + W + J]  the nodes that joined, or on which a pod completed, in this step
+    node, pod_class : int64[K]   the index node and index column of each event
+    free      : int64[R]         the free resources of the upcoming node that is being filled
     """
 
     counts: np.ndarray
@@ -74,12 +83,12 @@ class Desk(NamedTuple):
     free: np.ndarray
 
 
-# -- the queue -----------------------------------------------------------------------
+# -- Scheduling queue ----------------------------------------------------------------
 
 
 @borrowing_kernel
 def _late_ns(since_ns, rules):
-    """When who waits since then is tried, whatever happens."""
+    """Return the time at which a pod pending since `since_ns` is retried regardless of events."""
     return ((since_ns + rules.late_ns) // rules.every_ns + 1) * rules.every_ns
 
 
@@ -93,7 +102,7 @@ def _first_late_ns(course):
 
 @borrowing_kernel
 def _window(place, now_ns, pods, rules):
-    """The window in which a pod's back-off ends, -1 if that is past."""
+    """Return the window in which a pod's backoff ends, or -1 if it has expired."""
     span_ns = rules.spans_ns[min(pods.refusals[place], rules.spans_ns.shape[0] - 1)]
     window = (pods.since_ns[place] + span_ns) // rules.window_ns
     return np.int64(-1) if window < now_ns // rules.window_ns or not rules.backs_off else window
@@ -101,7 +110,7 @@ def _window(place, now_ns, pods, rules):
 
 @borrowing_kernel
 def _in_turn(batch, count, window, pods):
-    """Sort: who backs off last, then by priority, then by who came back first. Almost sorted as a rule."""
+    """Sort by backoff window, then priority, then sequence number. Insertion sort suits the nearly sorted input."""
     for i in range(1, count):
         place, at = batch[i], i
         while at > 0:
@@ -121,19 +130,19 @@ def _in_turn(batch, count, window, pods):
 
 @borrowing_kernel
 def _may_fit(kind, freed, free, board):
-    """Who waits fits nowhere but where something changed."""
+    """Return whether a class fits a freed node. A pending pod cannot fit any other node."""
     fits = False
     for i in range(free):
         fits = fits or points_of(board, freed[i], kind) > 0
     return fits
 
 
-# -- who looks around ----------------------------------------------------------------
+# -- Autoscaler scans ----------------------------------------------------------------
 
 
 @borrowing_kernel
 def _is_idle(board, node, row, rounds):
-    """Whether a node has become one that the loop of `rounds` looks at; 0 or 1."""
+    """Return 1 if a node is at or below the autoscaler's utilization threshold, else 0."""
     if row >= rounds.most.shape[0] or rounds.most[row] < 0.0:
         return 0
     idle = 1
@@ -147,7 +156,7 @@ def _is_idle(board, node, row, rounds):
 
 @borrowing_kernel
 def _fill_upcoming(group, upcoming, rows, batch, count, free):
-    """An empty node takes all it can of the first `count` of a batch, in turn; gives how many are left, at its head."""
+    """Pack the first `count` pods of `batch` onto an empty node. Move the rest to the front; return their number."""
     for r in range(free.shape[0]):
         free[r] = upcoming.room[group, r]
     left = 0
@@ -164,7 +173,10 @@ def _fill_upcoming(group, upcoming, rows, batch, count, free):
 
 @borrowing_kernel
 def _some_need_nodes(course, desk, line):
-    """Whether one who waits may have no room on upcoming nodes. Node by node is the same first fit as pod by pod."""
+    """Return whether some pending pod might not fit the upcoming nodes.
+
+    Filling node by node gives the same result as first fit pod by pod.
+    """
     upcoming, left = course.rounds.upcoming, desk.counts[WAITS]
     if left == 0 or left > FEW:
         return left > 0
@@ -182,7 +194,7 @@ def _some_need_nodes(course, desk, line):
 
 @borrowing_kernel
 def _put_off(arrears, rows, line, count):
-    """Take note of who waits at the next look; False if that can't be made afterwards."""
+    """Record the pending pods for the next scan. Return False if the scan cannot be deferred."""
     count[ASKED] += count[WAITS] + arrears.others
     if count[ASKED] > arrears.boot_ns.shape[0]:
         return False
@@ -195,13 +207,16 @@ def _put_off(arrears, rows, line, count):
 
 @borrowing_kernel
 def _looked_until(limit_ns, course, desk, line):
-    """When a look up to this instant must be made, or something comes of one; MAX for never. Those before are past."""
+    """Skip or defer the scans up to `limit_ns`, and return the time at which the interval must end, or MAX.
+
+    That is the first scan that must run, or the earliest time at which a node from a deferred scan can join.
+    """
     rounds, count = course.rounds, desk.counts
     while rounds.every_ns > 0 and count[LOOK_NS] <= min(limit_ns, count[JOIN_NS]):
-        # A look in the very instant of something else goes step by step.
+        # A scan that coincides with another event needs the normal event loop.
         if count[IDLE] > 0 or count[LOOK_NS] == limit_ns:
             return count[LOOK_NS]
-        # After a look that was put off, nobody knows which nodes are upcoming.
+        # After a deferred scan, the set of upcoming nodes is unknown.
         may_ask = count[ASKED] > 0 or rounds.arrears.others > 0 or _some_need_nodes(course, desk, line)
         if may_ask and not _put_off(rounds.arrears, course.pods.row, line, count):
             return count[LOOK_NS]
@@ -211,7 +226,7 @@ def _looked_until(limit_ns, course, desk, line):
 
 @borrowing_kernel
 def _batch_ns(batches, waits):
-    """When a batch is closed, or opened by the loop itself; MAX for never."""
+    """Return the time at which a batch closes or the controller opens one itself, or MAX."""
     if batches.times.shape[0] == 0:
         return MAX
     opened_ns, last_ns = batches.times
@@ -229,12 +244,12 @@ def _join_batch(batches, now_ns):
         batches.times[1] = now_ns
 
 
-# -- an instant ----------------------------------------------------------------------
+# -- One time step -------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _due_ns(course, desk):
-    """When pods end or come next, or a node comes."""
+    """Return the time of the next arrival, completion or node join."""
     count, due_ns = desk.counts, MAX
     if count[CAME] < course.at_ns.shape[0]:
         due_ns = min(due_ns, course.at_ns[count[CAME]])
@@ -271,7 +286,7 @@ def _shut(board, node):
 
 @borrowing_kernel
 def _join_due(now_ns, course, board, rows, scratch, desk, told):
-    """Nodes come."""
+    """Add the nodes that join at `now_ns`."""
     joins, count = course.joins, desk.counts
     count[FREED] = 0
     while count[NODES] < joins.at_ns.shape[0] and joins.at_ns[count[NODES]] == now_ns:
@@ -287,7 +302,7 @@ def _join_due(now_ns, course, board, rows, scratch, desk, told):
 
 @borrowing_kernel
 def _end_due(now_ns, course, board, rows, scratch, desk, told):
-    """Those whose time is over, by row."""
+    """Complete the pods that end at `now_ns`, in row order."""
     ends, pods, count, timers = course.ends, course.pods, desk.counts, desk.timers
     while True:
         k = count[PAST_ENDS]
@@ -313,7 +328,7 @@ def _end_due(now_ns, course, board, rows, scratch, desk, told):
 
 @borrowing_kernel
 def _gather(now_ns, course, rows, desk, told, line):
-    """Who is tried: those that come, and those that wait if a pod ended or a node came."""
+    """Build the batch: the arriving pods, plus the pending pods if a pod completed or a node joined."""
     pods, count, batch = course.pods, desk.counts, desk.batch
     count[BATCH] = 0
     while count[CAME] < course.at_ns.shape[0] and course.at_ns[count[CAME]] == now_ns:
@@ -334,7 +349,7 @@ def _gather(now_ns, course, rows, desk, told, line):
 
 @borrowing_kernel
 def _try(now_ns, first_told, course, board, rows, draws, scratch, desk, told):
-    """Place the batch; gives how many were refused, -1 where something else follows: then nothing happened."""
+    """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
     pods, down, refusals = course.pods, course.rules.down, 0
     for i in range(desk.counts[BATCH]):
         place, node = desk.batch[i], -1
@@ -360,7 +375,7 @@ def _try(now_ns, first_told, course, board, rows, draws, scratch, desk, told):
 
 @borrowing_kernel
 def _take_back(first_told, board, scratch, desk, told):
-    """The instant that begins with this row hasn't begun."""
+    """Undo the time step whose events start at `first_event`."""
     for k in range(first_told, desk.counts[TOLD]):
         if told.verb[k] == JOINED:
             _shut(board, desk.node[k])
@@ -373,7 +388,7 @@ def _take_back(first_told, board, scratch, desk, told):
 
 @borrowing_kernel
 def _start(now_ns, course, desk):
-    """Those of the batch that found a node run, and end before the course does or aren't minded here."""
+    """Set completion timers for the pods of the batch that were bound and end within the interval."""
     timers = desk.timers
     for i in range(desk.counts[BATCH]):
         place, size = desk.batch[i], desk.counts[TIMERS]
@@ -386,7 +401,7 @@ def _start(now_ns, course, desk):
 
 @borrowing_kernel
 def _wait(now_ns, first, refusals, course, desk, line, refused_ns, refused):
-    """Those of the batch that were refused wait from now on, from this place of the line."""
+    """Queue the pods of the batch that failed, starting at position `first`."""
     pods, count = course.pods, desk.counts
     for i in range(refusals):
         place = desk.refused[i]
@@ -428,19 +443,22 @@ def _outcome(stop_ns, count):
 
 @kernel
 def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
-    """Live through a course; gives the first instant that wasn't, as something else would follow, and of Desk.counts
-    TOLD, WAITS, SEQUENCE, TRIES, REFUSED and NODES.
+    """Fast-forward through an interval.
 
-    Within an instant nodes come; pods end, by row; then others come; then the scheduler tries them, and if some
-    ended or nodes came those that wait as well.
+    Within a time step, nodes join, pods complete in row order, new pods arrive, and then the scheduler attempts the new
+    pods. It also attempts the pending pods if a pod completed or a node joined.
 
-    plain, table : Course.plain(), and a Board as a plain tuple
-    rows        : int64[N]      the state's row of each of the table's nodes, ascending; course.ends.node and
-                                course.joins.node are the table's. Nodes that come are on it, allowed to nobody
-    draws       : see churn.draw_for
-    to_tell     : a Told as a plain tuple; filled, counts[TOLD] rows
-    line        : int64[n + W]  the course's; then who waits now, counts[WAITS]
-    refused_ns, refused : int64[n]  filled, counts[REFUSED] rows: who was refused for the first time, and when
+    input_tuples : the input, from its `as_tuples` method
+    index_tuple  : a score index as a plain tuple. It already contains the joining nodes, with no class allowed
+    rows         : int64[N]      the state's row of each index node, ascending. The input's `node` arrays hold index
+        nodes
+    tie_break    : see `score_index.draw_for`
+    event_tuple  : output: an event buffer as a plain tuple
+    queue        : int64[n + W]  the pending pods; updated in place
+    failed_ns, failed : int64[n]  output: the time and pod index of each first failure
+
+    Returns the first time that was not simulated, followed by the counts EVENTS, PENDING, SEQUENCE, ATTEMPTS,
+    FIRST_FAILURES and NODES. These give the filled lengths of the outputs.
     """
     before_ns, at_ns, pods, ends, waiting, first, rules, joins, (looks, batches, upcoming, arrears) = plain
     rounds = Rounds(*looks, Batches(*batches), Upcoming(*upcoming), Arrears(*arrears))
@@ -450,7 +468,11 @@ def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
 
 @kernel
 def _live(course, board, rows, draws, told, line, refused_ns, refused):
-    """Apart, as a kernel copies a tuple of its own making for each call, and hands on by address what it was given."""
+    """Run the loop.
+
+    This is a separate kernel because a tuple argument is forwarded by reference, whereas a locally built tuple is
+    copied for every call.
+    """
     scratch, desk = scratch_for(board), _desk_for(course, told)
     count = desk.counts
     late_ns = _first_late_ns(course)

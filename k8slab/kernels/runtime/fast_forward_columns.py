@@ -1,4 +1,4 @@
-"""Columns of pods that come, wait and end over a stretch of time, without anything compiled."""
+"""The inputs and results of a fast-forward interval. This module does not import Numba."""
 
 from __future__ import annotations
 
@@ -9,20 +9,22 @@ import numpy.typing as npt
 
 from k8slab.kernels.arrays import Ints, Mask
 
-# What is told, of Told.verb.
+# Event types of EventBuffer.
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 
 
 class Pods(NamedTuple):
-    """First the n pods that come, by time; then the W that wait. All have n + W rows.
+    """The n pods that arrive, in time order, followed by the W pending pods. Every array has n + W rows.
 
-    row         : int64  of the state
-    kind        : int64  the class that they are decided by
-    lifetime_ns : int64  how long one runs once it is bound, MAX for on and on; 0 for none that comes
+    row         : int64  the pod's row in the state
+    pod_class   : int64  its column in the score index
+    lifetime_ns : int64  its run time once bound, or the int64 maximum if unlimited; never 0 for an arriving pod
     priority    : int64
-    may_wait    : bool   nothing follows from its being refused but that it waits
-    may_go      : bool   nothing follows from its being bound
-    refusals, since_ns, sequence : int64  of those that wait; written
+    may_wait    : bool   whether a failed attempt has no effect other than leaving the pod pending
+    may_bind    : bool   whether binding the pod has no further effect
+    failures, since_ns, sequence : int64  the queue state of pending pods: failed attempts, the time of the last one,
+        and
+                  the queue sequence number; updated in place
     """
 
     row: Ints
@@ -37,7 +39,7 @@ class Pods(NamedTuple):
 
 
 class Ends(NamedTuple):
-    """Pods that run and end, by time and then by row. at_ns, row, kind, node : int64[D]"""
+    """Completions of running pods, sorted by time and then by row. at_ns, row, pod_class, node : int64[D]"""
 
     at_ns: Ints
     row: Ints
@@ -46,12 +48,12 @@ class Ends(NamedTuple):
 
 
 class Joins(NamedTuple):
-    """Empty nodes that come, by time; nobody is put there before.
+    """Empty nodes that join, in time order. No pod is placed on a node before it joins.
 
-    at_ns, row : int64[J]    the state's row that each will have, ascending
-    group      : int64[J]    see Upcoming
-    node       : int64[J]    filled by the player, as is
-    allowed    : bool[J, C]  may a class use it
+    at_ns, row : int64[J]    the time, and the row that the node will have in the state, ascending
+    group      : int64[J]    see UpcomingNodes
+    node       : int64[J]    its position in the score index; filled by the placer
+    allowed    : bool[J, C]  whether each class may use it; filled by the placer
     """
 
     at_ns: Ints
@@ -66,13 +68,14 @@ NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bo
 
 
 class Rules(NamedTuple):
-    """How those that were refused wait: application.scheduling.controller.
+    """The retry rules for unschedulable pods. See `application.scheduling.controller`.
 
-    spans_ns : int64[S]  the back-off after the k-th refusal, the last for all later ones
-    window_ns : back-offs that end in the same window are over together
-    backs_off : False for no back-off at all
-    late_ns, every_ns : who waits for longer than late_ns is tried at the next multiple of every_ns
-    down     : bool[d]   nodes where more follows from a binding, as from one that is down; those beyond d aren't any
+    backoff_ns : int64[S]  the backoff after the k-th failure; the last value applies to all later failures
+    window_ns  : backoffs that end in the same window expire together
+    backs_off  : False disables backoff
+    flush_after_ns, flush_period_ns : a pod pending for longer than the first is retried at the next multiple of the
+        second
+    down       : bool[d]   nodes on which a binding has further effects, such as failed nodes; False beyond d
     """
 
     spans_ns: Ints
@@ -84,12 +87,16 @@ class Rules(NamedTuple):
 
 
 class Batches(NamedTuple):
-    """A loop that looks at pods that wait in batches: one is opened by a pod that is refused for the first time.
+    """The batching window of a controller that handles pending pods in batches, as Karpenter does.
 
-    idle_ns, most_ns : it is closed so long after the last such pod, or the first
-    retry_ns         : while somebody waits, the loop opens one itself so long after the last such pod
-    times            : int64[2]  when the open one was opened, -1 for none, and when the last such pod came; written.
-                       Empty for no such loop
+    A pod's first scheduling failure opens a batch, or extends the open one.
+
+    idle_ns  : the batch closes this long after the latest such failure
+    max_ns   : the batch closes at most this long after it opened
+    retry_ns : while pods are pending, the controller opens a batch itself this long after the latest such failure
+    times    : int64[2]  when the current batch opened (-1 for none), and the time of the latest such failure; updated
+        in
+               place. Empty if there is no such controller
     """
 
     idle_ns: int
@@ -102,13 +109,13 @@ NO_BATCHES: Final = Batches(0, 0, 0, _NONE)
 
 
 class Upcoming(NamedTuple):
-    """Nodes that were asked for and haven't joined, of G groups; pods are of the K classes of whoever asked.
+    """Nodes that were requested but have not joined, in G node groups. The K pod classes are the autoscaler's.
 
-    nodes   : int64[G]
-    room    : int64[G, R]   of an empty one
-    kind    : int32[>= P]   by the state's row
-    request : int64[K, R]
-    allowed : bool[K, G]
+    nodes     : int64[G]
+    capacity  : int64[G, R]  the free resources of an empty node
+    pod_class : int32[>= P]  by the pod's row in the state
+    request   : int64[K, R]
+    allowed   : bool[K, G]
     """
 
     nodes: Ints
@@ -124,12 +131,16 @@ NONE_UPCOMING: Final = Upcoming(
 
 
 class Arrears(NamedTuple):
-    """Looks that may ask for nodes, one a pod at the most, and are made afterwards: before any of those can join.
+    """Cluster-autoscaler scans that are deferred until the fast-forward interval ends.
 
-    boot_ns : int64[M]     of the next k + 1 nodes that are asked for, none joins sooner after that. No more may be
-    others  : how many pods ask at each look beside those that wait
-    waited  : int64[2, M]  written: of each such look its instant and the row of who waited, in their order; then as
-                           it was
+    Each scan requests at most one node per pending pod. Deferring is safe because the interval ends before any
+    requested node can join.
+
+    boot_ns    : int64[M]     boot_ns[k] is the shortest boot time among the next k + 1 requested nodes; at most M nodes
+                 may be requested
+    other_pods : the number of pods that each scan considers in addition to the pending ones
+    pending    : int64[2, M]  output: the scan time and the pod row of each pending pod at each deferred scan, in order.
+                 The remaining columns are unchanged
     """
 
     boot_ns: Ints
@@ -141,17 +152,20 @@ NO_ARREARS: Final = Arrears(_NONE, 0, _NONE.reshape(2, 0))
 
 
 class Rounds(NamedTuple):
-    """A loop that looks around every so often, and finds nothing to do while no node grows idle and all who wait have
-    room on `upcoming` nodes, by first fit.
+    """The periodic scans of a node autoscaler, and the conditions under which they can be skipped.
 
-    next_ns, every_ns : when it looks. A course ends before a look that isn't for nothing. Where none ever is, every_ns
-                        is 0 and next_ns when it is due, as things are
-    before_ns : until then this holds
-    most      : float64[N]  by the state's row: idle is a node of which no larger share of any of `shared` is requested,
-                            below 0 for one that doesn't matter. One that comes is idle. Empty where no node does matter
-    shared    : int64[.]    rows of resources
-    batches   : a course ends before one is closed, or opened by the loop itself
-    arrears   : a course goes on over these looks as well
+    A scan has no effect if no node has become underutilized and all pending pods fit the `upcoming` nodes by first fit.
+    The interval ends before the first scan that can be neither skipped nor deferred.
+
+    next_ns, period_ns : the next scan and the scan period. If no scan can be skipped, period_ns is 0 and next_ns is the
+                time at which the controller is currently due
+    before_ns : the schedule is valid before this time
+    threshold : float64[N]  by node row: the node is underutilized if none of `resources` has a larger requested
+        fraction;
+                negative to ignore the node. A node that joins is underutilized. Empty to ignore all nodes
+    resources : int64[.]    resource rows
+    batches   : the interval ends before a batch closes, or before the controller opens one itself
+    deferred  : the scans that the interval may pass and leave for later
     """
 
     next_ns: int
@@ -168,7 +182,13 @@ NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _NONE)
 
 
 class Told(NamedTuple):
-    """What happened, in order. at_ns, pod, node : int64[K], verb : int8[K]; node -1 for ADDED, pod -1 for JOINED"""
+    """The events of an interval, in order.
+
+    at_ns      : int64[K]
+    event_type : int8[K]
+    pod        : int64[K]  -1 for JOINED
+    node       : int64[K]  -1 for ADDED
+    """
 
     at_ns: Ints
     verb: npt.NDArray[np.int8]
@@ -177,12 +197,12 @@ class Told(NamedTuple):
 
 
 class Course(NamedTuple):
-    """What is to be lived through.
+    """The input of a fast-forward interval.
 
-    before_ns : all instants before this one
-    at_ns     : int64[n], when the first n of `pods` come
-    line      : int64[W], those that wait, as places in `pods`, in their order
-    sequence  : the number of the next that comes back
+    before_ns : the end of the interval, exclusive
+    at_ns     : int64[n]  the arrival times of the first n of `pods`
+    queue     : int64[W]  the pending pods in queue order, as indices into `pods`
+    sequence  : the next queue sequence number
     """
 
     before_ns: int
@@ -196,20 +216,24 @@ class Course(NamedTuple):
     rounds: Rounds = NO_ROUNDS
 
     def plain(self) -> tuple[object, ...]:
-        """As plain tuples, whose type numba finds five times as fast: of others it reads all names at each call."""
+        """Return the input as plain tuples.
+
+        Numba types them five times faster, because for a NamedTuple it reads all field names on every call.
+        """
         before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds = self
         looks = rounds[:-3], rounds.batches[:], rounds.upcoming[:], rounds.arrears[:]
         return before_ns, at_ns, pods[:], ends[:], line, sequence, rules[:], joins[:], looks
 
 
 class Lived(NamedTuple):
-    """What came of it.
+    """The result of a fast-forward interval.
 
-    before_ns  : the first instant that wasn't lived through: the course's, or one that has to go step by step
-    line       : int64[W]  those that wait now, as places in the course's pods, in their order
-    sequence   : the number of the next that comes back
-    tried      : how often a pod was tried
-    refused_ns, refused : int64[F]  who was refused for the first time (places in pods), and when
+    before_ns : the first time that was not simulated: the end of the interval, or a time that needs the normal event
+        loop
+    queue     : int64[W]  the pods that are still pending, in queue order, as indices into the input's `pods`
+    sequence  : the next queue sequence number
+    attempts  : the number of scheduling attempts
+    failed_ns, failed : int64[F]  the time and the index into `pods` of each pod's first scheduling failure
     """
 
     told: Told

@@ -1,4 +1,4 @@
-"""Draws that are functions of what they are for."""
+"""Counter-based random numbers: each draw is a pure function of a seed and a key."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ FIRST, SECOND = np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB)
 
 @borrowing_kernel
 def uniform(seed, rows, attempts, drawn):
-    """A draw in (0, 1) for each row and attempt, by splitmix64's mixer (Steele, Lea, Flood, OOPSLA 2014).
+    """Draw a number in (0, 1) for each row and attempt, with the splitmix64 mixer (Steele, Lea and Flood, OOPSLA 2014).
 
-    seed : uint64. rows, attempts : int64[n]. drawn : float64[n], filled
+    seed           : uint64
+    rows, attempts : int64[n]
+    drawn          : float64[n]  output
     """
     for i in range(rows.shape[0]):
         state = seed
@@ -28,10 +30,11 @@ def uniform(seed, rows, attempts, drawn):
 
 @borrowing_kernel
 def struck(after_ns, rows, start_ns, end_ns, places):
-    """Which of these containers are struck before they end. Fills `places`; gives how many.
+    """Find the containers that a fault hits before they end, and return their number.
 
-    after_ns : int64[P]  how long after its start a pod's container is, NEVER if it isn't
-    rows, start_ns, end_ns, places : int64[n]
+    after_ns               : int64[P]  the time from container start to the fault, or NEVER
+    rows, start_ns, end_ns : int64[n]
+    indices                : int64[n]  output: indices into `rows`
     """
     count = 0
     for i in range(rows.shape[0]):

@@ -1,4 +1,4 @@
-"""Carrying out what happens to pods at many instants, in order: they come, are bound, and end; and nodes come."""
+"""Applying a sequence of events to the cluster state: pod arrivals, bindings and completions, and node joins."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NEVER = 2**63 - 1
 
 
 class Cluster(NamedTuple):
-    """The columns that are read and changed; codes are those of the caller.
+    """The columns of the state that events read and update. Phase codes come from the caller.
 
     allocatable, requested : int64[R, >= N]
     node_alive             : bool[N]
@@ -23,10 +23,10 @@ class Cluster(NamedTuple):
     alive                  : bool[P]
     phase                  : int8[P]
     node                   : int32[P]  -1 for none
-    last_node              : int32[P]  -1 if it never had one
+    last_node              : int32[P]  -1 if the pod was never bound
     nominated              : int32[P]
-    started, runs, ready, unready : int64[P]  as k8slab.state has them
-    startup                : int64[P]  how long after its start it is ready
+    started, runs, ready, unready : int64[P]  timestamps in ns, as in `k8slab.state`
+    startup                : int64[P]  the time from start to readiness, in ns
     """
 
     allocatable: Ints
@@ -47,7 +47,7 @@ class Cluster(NamedTuple):
 
 @inlined_kernel
 def _fits(cluster, pod, node):
-    """Whether a node has what a pod asks for; of what it doesn't ask for there may be too little."""
+    """Return whether a node has the resources that a pod requests. Other resources may be overcommitted."""
     for r in range(cluster.request.shape[1]):
         asked = cluster.request[pod, r]
         if asked > 0 and cluster.requested[r, node] + asked > cluster.allocatable[r, node]:
@@ -112,12 +112,12 @@ def _undo(cluster, kind, pod, node, phases):
 
 @inlined_kernel
 def _stamp(cluster, at_ns, kind, pod, node):
-    """Since when a pod that was bound runs and is ready; one that ended is no more."""
+    """Set the timestamps of a bound pod, or clear those of a completed one."""
     if kind != JOINED:
         cluster.nominated[pod] = -1
     if kind == BOUND:
         cluster.last_node[pod] = node
-        # A pod that was seen to run before keeps the instant that was told.
+        # A pod that was observed running earlier keeps its recorded start time.
         cluster.started[pod] = min(cluster.started[pod], at_ns)
         cluster.runs[pod] = cluster.unready[pod] = at_ns
         cluster.ready[pod] = at_ns + cluster.startup[pod]
@@ -127,14 +127,14 @@ def _stamp(cluster, at_ns, kind, pod, node):
 
 @borrowing_kernel
 def play(at_ns, kinds, pods, nodes, cluster, phases, force):
-    """Carry out all of them, in order; gives -1, or the first that isn't legal, and then nothing is changed.
+    """Apply all events in order and return -1. If one is invalid, change nothing and return its index.
 
-    at_ns  : int64[K]
-    kinds  : int8[K]   ADDED, BOUND, ENDED or JOINED
-    pods   : int64[K]  -1 for JOINED
-    nodes  : int64[K]  -1 for ADDED
-    phases : (pending, running, succeeded)
-    force  : bind though a node has too little
+    at_ns       : int64[K]
+    event_types : int8[K]   ADDED, BOUND, ENDED or JOINED
+    pods        : int64[K]  -1 for JOINED
+    nodes       : int64[K]  -1 for ADDED
+    phases      : the codes of (pending, running, succeeded)
+    force       : bind pods even if they do not fit
     """
     for k in range(kinds.shape[0]):
         if not _legal(cluster, kinds[k], pods[k], nodes[k], phases, force):
@@ -149,8 +149,10 @@ def play(at_ns, kinds, pods, nodes, cluster, phases, force):
 
 @borrowing_kernel
 def batches(at_ns, kinds, firsts):
-    """Fill `firsts`, int64[K], with where each run of one instant and kind begins; gives how many there are, and -1 if
-    time goes back or a kind is below 0."""
+    """Fill `starts`, int64[K], with the start of each run of events with equal time and type.
+
+    Returns the number of runs, or -1 if time decreases or an event type is negative.
+    """
     count = 0
     for k in range(kinds.shape[0]):
         if kinds[k] < 0 or (k > 0 and at_ns[k] < at_ns[k - 1]):

@@ -1,4 +1,4 @@
-"""Timers: a heap whose columns are (instant, row, ...), the earliest first and of one instant the lowest row."""
+"""Timers in a binary min-heap. Each column is (time, row, ...), ordered by time and then by row."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _swap(heap, a, b):
 
 @borrowing_kernel
 def rise(heap, at):
-    """The column that was written behind the others takes its place."""
+    """Restore the heap order after a column was appended at `position`."""
     while at > 0 and _earlier(heap, at, (at - 1) // 2):
         _swap(heap, at, (at - 1) // 2)
         at = (at - 1) // 2
@@ -28,7 +28,7 @@ def rise(heap, at):
 
 @borrowing_kernel
 def pop(heap, size):
-    """The first goes behind the others; what is left are `size` of them."""
+    """Move the minimum to column `size`, leaving a heap of `size` columns."""
     _swap(heap, 0, size)
     at = 0
     while 2 * at + 1 < size:
@@ -43,9 +43,10 @@ def pop(heap, size):
 
 @borrowing_kernel
 def put(heap, size, due_ns, at_ns, rows):
-    """These as well, but for those that are due never; gives how many there are then.
+    """Set the timers of `rows`, and return the new heap size. A time of NEVER cancels the timer.
 
-    heap : int64[2, room], the first `size` are it. due_ns : int64[P], of each row the timer that counts.
+    heap        : int64[2, capacity]  the first `size` columns are in use
+    due_ns      : int64[P]  each row's current timer; heap entries with another time are stale
     at_ns, rows : int64[n]
     """
     for i in range(rows.shape[0]):
@@ -59,9 +60,11 @@ def put(heap, size, due_ns, at_ns, rows):
 
 @borrowing_kernel
 def ends_of(rows, start_ns, lifetime_ns, node, end_ns):
-    """Fill `end_ns` with when these pods end that started then; NEVER for those that are on no node any more.
+    """Fill `end_ns` with the completion time of each pod, or NEVER if it is not on a node.
 
-    rows, start_ns, end_ns : int64[n]; lifetime_ns : int64[P]; node : int32[P]
+    rows, start_ns, end_ns : int64[n]
+    lifetime_ns            : int64[P]
+    node                   : int32[P]
     """
     for i in range(rows.shape[0]):
         runs = node[rows[i]] >= 0
@@ -70,9 +73,9 @@ def ends_of(rows, start_ns, lifetime_ns, node, end_ns):
 
 @borrowing_kernel
 def take_before(heap, size, due_ns, before_ns, taken):
-    """Take all that are due before this instant; gives how many are left, and how many of them counted.
+    """Pop all timers due before `before_ns`. Return the new heap size and the number that were not stale.
 
-    taken : int64[2, room], filled with the latter, in order
+    taken : int64[2, capacity]  output: the time and row of each such timer, in order
     """
     count = 0
     while size > 0 and heap[0, 0] < before_ns:

@@ -1,4 +1,4 @@
-"""A policy, nodes and pods as arrays of numbers, which is all that a kernel meets."""
+"""Encoding of a policy, nodes and pods as the numeric arrays that kernels take."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _EXACT: Final = 2**53
 _BATCH_SECONDS: Final = 0.1
 
-# Positions of the scores in kernels.scheduling.scores.Scoring.
+# The index of each score plugin in the weights of kernels.scheduling.scores.Scoring.
 KERNEL_OF: Final[dict[type, int]] = {
     plugins.LeastAllocated: 0,
     plugins.MostAllocated: 1,
@@ -47,7 +47,7 @@ NORMALIZED: Final[dict[type, int]] = {
     plugins.PodTopologySpread: 2,
     plugins.InterPodAffinity: 3,
 }
-# What these say of a node follows from how node and pod are described.
+# Filters whose result depends only on the static attributes of the node and the pod.
 STATIC_FILTERS: Final = (
     plugins.NodeUnschedulable,
     plugins.NodeName,
@@ -55,18 +55,18 @@ STATIC_FILTERS: Final = (
     plugins.NodeAffinity,
     plugins.GpuModelFit,
 )
-# And of these, also from who is there.
+# Filters whose result also depends on the other pods in the cluster.
 OF_OTHER_PODS: Final = (plugins.NodePorts, plugins.PodTopologySpread, plugins.InterPodAffinity)
 
 
 def is_static(item: Any) -> bool:
-    """Whether what a filter says of a node follows from how node and pod are described."""
-    # Not isinstance: what derives from a shipped filter may refuse otherwise.
+    """Return whether a filter's result depends only on the static attributes of the node and the pod."""
+    # Compare exact types, because a subclass of a built-in filter may behave differently.
     return type(item) in STATIC_FILTERS or (isinstance(item, UserFilter) and item.plugin.static)
 
 
 def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) -> bool:
-    """Return whether `kernels.scheduling.gpu_fit` implements this filter of a policy for the snapshot's nodes and pods."""
+    """Return whether `kernels.scheduling.gpu_fit` implements this filter for the snapshot's nodes and pods."""
     if SLICING_LABEL in snapshot.nodes.labels:
         return False
     if type(item) is plugins.GpuDevices and item.choice == "fullest":
@@ -76,13 +76,13 @@ def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) 
 
 
 def is_idle(item: object, snapshot: Snapshot) -> bool:
-    """Whether a plug-in has nothing to do for any of the pods."""
+    """Return whether a plugin has no effect on any of the snapshot's pods."""
     idle = getattr(item, "idle", None)
     return idle is not None and bool(idle(snapshot))
 
 
 def active_scores(policy: Policy, snapshot: Snapshot) -> list[tuple[Score, float]]:
-    """The scores that tell nodes apart, NodeResourcesFit as its strategy."""
+    """Return the scores that can distinguish nodes, with NodeResourcesFit replaced by its strategy."""
     return [
         (score.strategy if isinstance(score, plugins.NodeResourcesFit) else score, weight)
         for score, weight in policy.scores
@@ -92,14 +92,18 @@ def active_scores(policy: Policy, snapshot: Snapshot) -> list[tuple[Score, float
 
 @dataclass(frozen=True, eq=False)
 class Problem:
-    """What both compiled paths need; see kernels.scheduling.scores for shapes and meanings.
+    """The numeric inputs that the compiled paths share. Amounts are multiples of `units`.
 
-    pod_class : int32[P]
-    first     : int64[C]  a pod of each class
-    adjusted  : whether nodes or pods count for anything but requests
-    bonus     : float64[N]  users' scores, weighted
-    highest   : no sum of weighted scores is above it
-    gpu_want  : int64[C]  requested GPU device units; None if devices are not tracked
+    allocatable, requested, nonzero : float64[R, N]
+    request, held, nonzero_request, scored : float64[R, C]  REQUEST, HELD, NONZERO and SCORED of
+        `kernels.scheduling.scan`
+    units       : int64[R, 1]
+    adjusted    : whether any node or pod counts amounts other than plain requests
+    pod_class   : int32[P]
+    first       : int64[C]    one pod of each class
+    bonus       : float64[N]  the weighted user-defined scores
+    max_score   : an upper bound on the weighted sum of scores
+    gpu_request : int64[C]    requested GPU device units; None if devices are not tracked
     """
 
     allocatable: Floats
@@ -120,7 +124,7 @@ class Problem:
 
     @classmethod
     def of(cls, policy: Policy, snapshot: Snapshot) -> Problem | None:
-        """None where float64 or whole-number scores could not be exact."""
+        """Encode a snapshot. Return None if the amounts or scores are not exact integers in float64."""
         nodes, pods = snapshot.nodes, snapshot.pods
         bonus = users_scores(policy, snapshot)
         if bonus is None:
@@ -156,12 +160,12 @@ class Problem:
 
     @property
     def classes(self) -> int:
-        """C"""
+        """The number of pod classes, C."""
         return int(self.request.shape[1])
 
     @property
     def nodes(self) -> int:
-        """N"""
+        """The number of nodes, N."""
         return int(self.allocatable.shape[1])
 
 
@@ -169,7 +173,10 @@ class Problem:
 
 
 def _classes(snapshot: Snapshot) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[P] the class of each pod, int64[C] a pod of each class: equal requests, tolerations, specs and kins."""
+    """Return the class of each pod, int32[P], and one pod of each class, int64[C].
+
+    Pods of a class have equal requests, tolerations, specs, GPU models and selector classes.
+    """
     pods = snapshot.pods
     others = [pods.tolerations.codes, pods.specs.codes]
     others += [model_codes(pods)] if SPEC_LABEL in pods.labels else []
@@ -179,7 +186,7 @@ def _classes(snapshot: Snapshot) -> tuple[npt.NDArray[np.int32], Ints]:
 
 
 def grouped(rows: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[P] the group of each row, int64[G] the first row of each group."""
+    """Group equal rows. Return the group of each row, int32[P], and the first row of each group, int64[G]."""
     from k8slab.kernels.groups import group_rows
 
     group = np.empty(len(rows), dtype=np.int32)
@@ -188,18 +195,21 @@ def grouped(rows: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
 
 
 def by_spec(pods: PodColumns, first: Ints, key: Callable[[PodSpec], Any]) -> tuple[Ints, list[PodSpec]]:
-    """int64[C] which key each class's spec has, and a spec of each key."""
+    """Group classes by `key` of their spec. Return the group of each class, int64[C], and one spec per group."""
     numbers: dict[Any, int] = {}
     samples: list[PodSpec] = []
     codes = []
-    for spec in (*pods.specs.values, PLAIN):  # the last is for the code -1, of pods that say nothing
+    for spec in (*pods.specs.values, PLAIN):  # the last entry serves code -1: pods without a spec
         codes.append(numbers.setdefault(key(spec), len(numbers)))
         samples += [spec] if codes[-1] == len(samples) else []
     return np.array(codes, dtype=np.int64)[pods.specs.codes[first]], samples
 
 
 def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[C] the site of each class, int64[S] a pod of each: what nodes' own descriptions can mean to a pod."""
+    """Group pod classes by their node constraints.
+
+    Returns the constraint class of each pod class, int32[C], and one pod of each constraint class, int64[S].
+    """
 
     def wishes(spec: PodSpec) -> Any:
         wanted = (spec.node_name, spec.node_selector, spec.node_required, spec.node_preferred)
@@ -212,7 +222,7 @@ def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
 
 
 def allowed_nodes(policy: Policy, snapshot: Snapshot, pod: int) -> Mask:
-    """bool[N]: what the filters that look at nodes' descriptions alone leave to a pod; nothing while it is gated."""
+    """Return bool[N]: the nodes that pass the static filters for a pod. None pass if the pod is gated."""
     static = [item for item in policy.for_pod(snapshot.pods, pod).filters if is_static(item)]
     return Filtering.of(static, Decision.on(snapshot, pod)).feasible & (not snapshot.pods.spec(pod).gates)
 
@@ -221,7 +231,7 @@ def allowed_nodes(policy: Policy, snapshot: Snapshot, pod: int) -> Mask:
 
 
 def _most_pods(nodes: NodeColumns, pods: PodColumns) -> int:
-    """How many of the pods one node may get at most."""
+    """Return an upper bound on the number of these pods that one node can receive."""
     row = nodes.schema.index(PODS)
     if not len(pods) or pods.requests[:, row].min() < 1:
         return len(pods)
@@ -229,7 +239,7 @@ def _most_pods(nodes: NodeColumns, pods: PodColumns) -> int:
 
 
 def _may_go(policy: Policy, snapshot: Snapshot) -> tuple[Ints, ...]:
-    """int64[R, B] each: what nodes' amounts may fall by as pods that run have to go; () where none has to."""
+    """Return the amounts, int64[R, B] each, that preempting a bound pod can release; () without preemption."""
     if policy.post_filter is None or not len(snapshot.placed.pods):
         return ()
     held, nonzero, _ = snapshot.bound.amounts(np.arange(len(snapshot.placed.pods)))
@@ -239,27 +249,27 @@ def _may_go(policy: Policy, snapshot: Snapshot) -> tuple[Ints, ...]:
 def _exact_units(
     of_nodes: tuple[Ints, ...], of_pods: tuple[Ints, ...], going: tuple[Ints, ...], pods: int
 ) -> Ints | None:
-    """int64[R, 1]: the largest unit that divides all amounts of a resource; None where float64 couldn't hold them.
+    """Return each resource's greatest common divisor, int64[R, 1], or None if float64 would not be exact.
 
-    of_nodes : int64[R, N] each, allocatable first
-    of_pods  : int64[R, C] each, what must fit first
-    going    : int64[R, B] each, what nodes' amounts may fall by
-    pods     : how many may come to one node
+    node_amounts : int64[R, N] each, allocatable first
+    pod_amounts  : int64[R, C] each, requests first
+    evictable    : int64[R, B] each, the amounts that evictions can release
+    pods         : the maximum number of new pods on one node
 
-    Every score is a ratio of amounts of one resource, so the unit doesn't matter.
+    Every score is a ratio of amounts of one resource, so the unit does not affect it.
     """
     both = [np.gcd.reduce(part, axis=1) for part in (*of_nodes, *of_pods, *going)]
     units: Ints = np.maximum(np.gcd.reduce(np.array(both), axis=0), 1)
     has = [part.max(axis=1, initial=0).astype(np.float64) for part in of_nodes]
     asks = [part.max(axis=1, initial=0).astype(np.float64) for part in of_pods]
-    # What scores multiply stays within what the largest node has or a pod asks for; sums needn't.
+    # Scores multiply amounts of at most one node plus one pod. Sums can grow beyond that.
     multiplied = plugins.FINE * (has[0] + asks[0]) / units
     summed = np.max(has, axis=0) + pods * np.max(asks, axis=0)
     return units[:, None] if max(multiplied.max(), summed.max()) < _EXACT else None
 
 
 def in_units(amounts: Ints, units: Ints) -> Floats:
-    """Amounts int64[R, ...] as whole float64 in these units."""
+    """Convert int64[R, ...] amounts to integer-valued float64 in these units."""
     return np.ascontiguousarray(amounts // units, dtype=np.float64)
 
 
@@ -267,9 +277,10 @@ def in_units(amounts: Ints, units: Ints) -> Floats:
 
 
 def users_scores(policy: Policy, snapshot: Snapshot) -> Floats | None:
-    """float64[N]: the weighted users' scores, which depend on the node's description alone; None if one is not whole.
+    """Return the weighted sum of the static user-defined scores, float64[N], or None if one is not an int32.
 
-    Where some are negative all are raised alike, which changes no order: -1 is the tree's "does not fit".
+    Negative scores are shifted up uniformly, which keeps the ranking, because the trees reserve -1 for infeasible
+    nodes.
     """
     total = np.zeros(len(snapshot.nodes))
     for score, weight in policy.scores:
@@ -312,7 +323,7 @@ def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocata
 
 
 def pair_of(problem: Problem) -> Pair | None:
-    """The scores as a sum over two resources; None where they are another, or the amounts are too large."""
+    """Return the fused two-resource scorer, or None if the scores have another form or the amounts are too large."""
     from k8slab.kernels.scheduling import scores as kernels
     from k8slab.kernels.scheduling.fused_score import Pair
 
@@ -337,7 +348,7 @@ def pair_of(problem: Problem) -> Pair | None:
 def in_batches(
     start: int, count: int, run: Callable[[tuple[int, int]], object], report: Callable[[int], None]
 ) -> None:
-    """Run (start, stop) after (start, stop), each about a tenth of a second: Ctrl-C comes through between."""
+    """Call `run` on consecutive (start, stop) ranges of about 0.1 s each, so that Ctrl-C works between them."""
     size = 64
     while start < count:
         stop = min(start + size, count)
@@ -351,5 +362,5 @@ def in_batches(
 
 
 def draws(pods: PodColumns, seed: int, ties: Ties) -> tuple[bool, Any, Ints]:
-    """Whether ties are drawn, and what they are drawn from."""
+    """Return the kernels' tie-breaking arguments: (random, seed, pod rows)."""
     return ties == "random", np.uint64(seed), to_read(np.asarray(pods.rows, dtype=np.int64))

@@ -1,14 +1,12 @@
-"""How pods are placed: which of four paths runs.
+"""Selection of the execution path for batch placement.
 
-    stepwise   numpy, plug-in by plug-in: any policy, no compilation, no rounding
-    scan       one compiled loop over all nodes a pod: all that kube-scheduler does; for a policy that
-               samples nodes over those that it comes to
-    groups     the same by groups of nodes that are alike for what compares nodes, and by the nodes
-               that stand apart: few classes of pods
-    tree       one compiled step a pod, whatever the number of nodes: few classes of pods, and
-               rules that look at one node at a time
+    stepwise   NumPy, one plugin at a time. Supports any policy, with no compilation and no rounding.
+    scan       A compiled loop over all nodes, or the sampled nodes, per pod. Supports all kube-scheduler plugins.
+    groups     The same rules, evaluated on groups of equivalent nodes and on marked nodes. Needs few pod classes.
+    tree       A compiled max-tree lookup per pod. Needs few pod classes, and plugins that evaluate each node
+               independently.
 
-All decide alike, bit for bit; tests say so.
+All paths make identical decisions.
 """
 
 from __future__ import annotations
@@ -44,14 +42,14 @@ from k8slab.policies.user import UserScore
 if TYPE_CHECKING:
     from k8slab.policies.policy import Policy
 
-# Up to here numpy answers sooner than numba has loaded.
+# Up to these sizes, NumPy finishes before Numba would have loaded.
 SMALL_PODS: Final = 512
 SMALL_PAIRS: Final = 250_000
 SMALL_DRY_RUNS: Final = 1_000
-# And of so many pods in all, where others are placed beside these: for them it has loaded once.
+# The limit on all pods of a multi-batch run, because the batches share the cost of loading Numba.
 SMALL_TOTAL: Final = 4_096
 
-_SAMPLED: Final = "it looks at a sample of the nodes"
+_SAMPLED: Final = "it samples nodes"
 _SCANNED: Final = (*NORMALIZED, plugins.ImageLocality)
 
 
@@ -67,9 +65,9 @@ def place(
     search_start: int = 0,
     beside: int = 0,
 ) -> Decisions:
-    """Place the pods by the path asked for, or by the fastest; see Policy.place."""
+    """Place the pods by the requested path, or by the fastest one. See `Policy.place`."""
     if path not in (None, *get_args(Path)):
-        raise InputError(f"path={path!r} is none of {', '.join(map(repr, get_args(Path)))}")
+        raise InputError(f"path={path!r} is not valid: expected one of {', '.join(map(repr, get_args(Path)))}")
     report = progress or (lambda done: None)
     policy = policy.for_pods(pods).for_nodes(nodes)
     run = Run(policy, policy.snapshot(nodes, pods), seed, ties, departures)
@@ -87,21 +85,21 @@ def place(
     reason = _cannot_scan(policy, run.snapshot) or _cannot_see_off(run)
     problem = None if reason else Problem.of(policy, run.snapshot)
     if problem is None:
-        reason = no_tree = reason or "its scores or amounts are beyond exact float64"
+        reason = no_tree = reason or "its scores or amounts are not exact in float64"
     else:
         no_tree = _cannot_use_tree(problem, run) if whole else _SAMPLED
     if (path == "tree" and no_tree) or (path in ("scan", "groups") and reason):
-        others = "path='stepwise' can" if reason else "path='groups', path='scan' and path='stepwise' can"
-        raise InputError(f"policy {policy.name!r} can't run by path {path!r}: {no_tree}; {others}")
+        others = "path='stepwise'" if reason else "path='groups', path='scan' or path='stepwise'"
+        raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {no_tree}. Use {others}.")
     if problem is None:
         return place_stepwise(run, report)
     if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, ties)):
         return place_by_tree(problem, run, report)
     groups = Groups(problem, run)
-    refusal = "pods leave while others come" if departures is not None else groups.refusal() if whole else _SAMPLED
+    refusal = "pods depart during placement" if departures is not None else groups.refusal() if whole else _SAMPLED
     if path == "groups" and refusal:
-        others = "path='scan' and path='stepwise' can"
-        raise InputError(f"policy {policy.name!r} can't run by path 'groups': {refusal}; {others}")
+        others = "path='scan' or path='stepwise'"
+        raise InputError(f"policy {policy.name!r} cannot use path 'groups': {refusal}. Use {others}.")
     if path == "groups" or (path is None and not refusal and groups.pays_off()):
         return groups.place_by_groups(report)
     return groups.place_all(report)
@@ -114,35 +112,35 @@ def _place_routed(run: Run, path: Path | None, report: Callable[[int], None]) ->
     if scan is not None:
         return scan.place_all(report)
     if path is not None:
-        raise InputError(f"policy {run.policy.name!r} can't run its profiles by path {path!r}. Leave path unset.")
+        raise InputError(f"policy {run.policy.name!r} cannot run its profiles on path {path!r}. Leave path unset.")
     return place_stepwise(run, report)
 
 
 def _cannot_see_off(run: Run) -> str:
     if run.departures is not None and may_preempt(run).any():
-        return "pods leave while others may preempt"
+        return "pod departures are combined with preemption"
     return ""
 
 
 def _cannot_scan(policy: Policy, snapshot: Snapshot) -> str:
-    """Why no compiled path can run a policy on these nodes and pods, "" if its plug-ins all can."""
+    """Return the reason why no compiled path supports the policy on this snapshot, or ""."""
     if not policy.checks_fit:
-        return "it has no NodeResourcesFit"
+        return "it has no NodeResourcesFit filter"
     if len(snapshot.nominated.pods):
-        return "a node is promised to a waiting pod"
+        return "a pending pod has a nominated node"
     if policy.sampling is not None and _narrows(snapshot):
-        return "a pod names its nodes, of which alone a sample is taken"
+        return "it samples nodes, and a pod's node affinity selects nodes by name"
     seen: set[type] = set()
     for item in policy.filters:
         known = type(item) in (plugins.NodeResourcesFit, *OF_OTHER_PODS) and type(item) not in seen
         if not (known or is_static(item) or is_compiled_device_filter(item, policy, snapshot)):
-            return f"filter {item.name!r} looks at more than the node's own description"
+            return f"filter {item.name!r} depends on more than static node attributes"
         seen.add(type(item))
     return _cannot_score(policy, snapshot)
 
 
 def _narrows(snapshot: Snapshot) -> bool:
-    """Whether some pod's affinity names the nodes that it may go to."""
+    """Return whether any pod's required node affinity selects nodes by name."""
     required = [spec.node_required or () for spec in snapshot.pods.specs.values]
     return any(rule.key == "metadata.name" for terms in required for term in terms for rule in term.fields)
 
@@ -152,26 +150,26 @@ def _cannot_score(policy: Policy, snapshot: Snapshot) -> str:
     for score, weight in active_scores(policy, snapshot):
         if isinstance(score, UserScore):
             if not score.plugin.static or score.normalizing is not None:
-                return f"score {score.name!r} looks at more than the node's own description"
+                return f"score {score.name!r} depends on more than static node attributes"
         elif type(score) not in (*KERNEL_OF, *_SCANNED) or type(score) in seen:
             return f"score {score.name!r} has no kernel"
         if weight != int(weight):
-            return f"weight {weight} of {score.name!r} is no whole number"
+            return f"weight {weight} of {score.name!r} is not an integer"
         seen.add(type(score))
     return ""
 
 
 def may_look_node_by_node(policy: Policy, snapshot: Snapshot) -> bool:
-    """Whether a policy looks at one node at a time for pods that heed no others; see descriptions.heeds_others."""
+    """Return whether the policy can evaluate nodes independently, for pods without inter-pod constraints."""
     if policy.for_nodes(snapshot.nodes).sampling is not None:
         return False
     return not (_cannot_scan(policy, snapshot) or _ignores(policy))
 
 
 def _cannot_use_tree(problem: Problem, run: Run) -> str:
-    """Why a policy that can be scanned has no tree, "" if it has one."""
+    """Return the reason why a policy that supports the scan does not support the tree, or ""."""
     if problem.adjusted:
-        return "a pod counts for other amounts than it requests"
+        return "a pod is charged or scored with amounts other than its requests"
     return _ignores(run.policy) or _compares(run.policy, run.snapshot)
 
 
@@ -185,8 +183,8 @@ def _ignores(policy: Policy) -> str:
 def _compares(policy: Policy, snapshot: Snapshot) -> str:
     for item in policy.filters:
         if type(item) in OF_OTHER_PODS and not is_idle(item, snapshot):
-            return f"filter {item.name!r} looks at other pods"
+            return f"filter {item.name!r} depends on other pods"
     for score, _ in active_scores(policy, snapshot):
         if type(score) in _SCANNED:
-            return f"score {score.name!r} compares nodes"
+            return f"score {score.name!r} is normalized across nodes"
     return ""

@@ -1,4 +1,4 @@
-"""Placing by GPU devices in one compiled loop: for one GPU score, and pods and nodes that say nothing else."""
+"""The compiled path for policies with a single GPU score, on pods and nodes without other constraints."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _COUNTED: Final = {CPU, MEMORY, PODS, GPU}
 
 
 def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | None:
-    """Place all pods as `place_stepwise` does; None, with nothing changed, where this can't."""
+    """Place all pods as `place_stepwise` would. Return None, and change nothing, if this path does not apply."""
     if not _can(run):
         return None
     from k8slab.kernels.scheduling import gpu
@@ -49,7 +49,7 @@ def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | Non
     )
     came = np.bincount(placed.node[placed.node >= 0], minlength=len(columns))
     if (came > free[columns.schema.index(PODS)]).any():
-        return None  # the loop doesn't count pods; a node that has many small ones may run out of room for them
+        return None  # The kernel ignores the pod limit, which many small pods can exceed.
     run.chosen[:] = placed.node
     report(len(pods))
     bits = placed.devices[:, None] >> np.arange(nodes.milli.shape[1]) & 1
@@ -72,7 +72,7 @@ def _can(run: Run) -> bool:
 
 
 def _plain(run: Run) -> bool:
-    """Whether nodes and pods say nothing beside amounts, models and labels."""
+    """Return whether nodes and pods have no constraints other than resources, GPU models and labels."""
     nodes, pods = run.snapshot.nodes, run.snapshot.pods
     alike = nodes.alive.all() and not nodes.state.any() and not any(nodes.taints.values)
     plain = (pods.specs.codes < 0).all() and not nodes.bound_specs and not len(run.snapshot.nominated.pods)

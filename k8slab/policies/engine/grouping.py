@@ -1,4 +1,9 @@
-"""Which nodes are alike for all that compares nodes, and which pods set single nodes apart; see kernels.scheduling.group_forest."""
+"""Partitioning of nodes into groups that are equivalent for score normalization.
+
+A layout (a mapping from nodes to topology domains) either helps define the groups or is fine-grained. A read is a use
+of one counter at one layout by a selector class. Fine-grained reads mark single nodes. See
+`kernels.scheduling.group_forest`.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +22,20 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.scan import Load, Sites
 
 Ints32 = npt.NDArray[np.int32]
-# A topology key makes groups of nodes while these are no more than this part of the nodes.
+# A topology key splits groups only while the number of groups stays within this fraction of the nodes.
 GROUPS_PART: Final = 1 / 8
 _KIN, _COUNTER, _LAYOUT, _ROW = range(4)  # columns of _reads
 
 
 @dataclass(frozen=True, eq=False)
 class Grouping:
-    """Groups of nodes, and who asks host by host for what is no part of them.
+    """The node groups, and the fine-grained reads of each selector class.
 
-    group, leaf : int64[N]  each node's group, and its place among the leaves
-    size, first : int64[G]  nodes of a group, and its first leaf
-    leaves      : how many leaves there are, those included that fill families up
-    The others are as in kernels.scheduling.group_counts.Marks.
+    group, leaf : int64[N]  each node's group and leaf row
+    size, first : int64[G]  each group's number of nodes and first leaf
+    leaves      : the number of leaf rows, including padding
+
+    The other fields become parts of `kernels.scheduling.group_counts.Marks`.
     """
 
     group: Ints
@@ -49,7 +55,7 @@ class Grouping:
 
     @classmethod
     def of(cls, relations: Relations, sites: Sites, load: Load, pods_of_kin: Ints) -> Grouping:
-        """The grouping of these nodes as they are, for so many pods of each kin."""
+        """Group the nodes in their current state, given the number of pods of each selector class."""
         reads = _reads(relations, len(pods_of_kin))
         fine, group = _groups(relations, reads, sites)
         reads = reads[fine[reads[:, _LAYOUT]]]
@@ -72,11 +78,11 @@ class Grouping:
 
     @property
     def listed(self) -> float:
-        """How many nodes a pod meets in its kin's list, about: lists fill up as pods are placed."""
+        """The expected length of the list of marked nodes that a pod scans. Lists grow as pods are placed."""
         return float(self.start[-1]) / max(len(self.start) - 1, 1) / 2
 
     def levels(self) -> tuple[Ints, Ints]:
-        """int64[G, levels] the first row of each level of each group's tree, int64[G] how many levels it has."""
+        """Return the first row of each level of each tree, int64[G, levels], and the tree heights, int64[G]."""
         from k8slab.kernels.scheduling.group_forest import FANOUT
 
         offset, levels = [self.first], np.ones_like(self.size)
@@ -91,24 +97,24 @@ class Grouping:
         return np.ascontiguousarray(np.column_stack(offset)), levels
 
     def members(self, slots: Ints) -> Iterator[Ints32]:
-        """The nodes of these counters' slots, by each layout at which somebody reads them host by host."""
+        """Yield the nodes of these (counter, slot) pairs, for each fine-grained layout that reads them."""
         for counter, slot in slots.tolist():
             for layout in self.reader[self.reader_start[counter] : self.reader_start[counter + 1], 1].tolist():
                 domain = self.member_first[layout] + slot
                 yield self.member[self.member_start[domain] : self.member_start[domain + 1]]
 
 
-# -- who reads what -----------------------------------------------------------------------
+# -- Reads --------------------------------------------------------------------------------
 
 
 def rows_of(relations: Relations, table: int) -> Ints:
-    """int64[., 5]: the rows of one of the tables by kin, a kin's after the other's."""
+    """Return all rows of one inter-pod table, int64[., 5], ordered by selector class."""
     start = relations.start[table]
     return relations.rows[start[0] : start[-1]]
 
 
 def _reads(relations: Relations, kins: int) -> Ints:
-    """int64[., 4]: kin, counter and layout of all that kins look at, and the row of Relations.rows that says so."""
+    """Return int64[., 4]: the selector class, counter, layout and inter-pod table row of every read."""
     from k8slab.kernels.scheduling.inter_pod import AWAY, HARD, LIKED, SOFT, WANTED
 
     found = [np.zeros((0, 4), dtype=np.int64)]
@@ -123,10 +129,10 @@ def _reads(relations: Relations, kins: int) -> Ints:
 
 
 def _groups(relations: Relations, reads: Ints, sites: Sites) -> tuple[Mask, Ints]:
-    """bool[L] the layouts that are no part of what makes a group, int64[N] each node's group.
+    """Return which layouts are fine-grained, bool[L], and each node's group, int64[N].
 
-    What a spread score counts domains by must be part; other layouts are, the coarsest first, while
-    there are few groups.
+    The layouts by which a spread score counts domains always define groups. The others are added, coarsest first, while
+    the number of groups stays small.
     """
     from k8slab.kernels.scheduling.inter_pod import SOFT
 
@@ -135,7 +141,7 @@ def _groups(relations: Relations, reads: Ints, sites: Sites) -> tuple[Mask, Ints
     must = {int(row) for row in np.unique(soft[:, [2, 4]]) if row >= 0}
     others = [int(row) for row in np.unique(reads[:, _LAYOUT]) if row not in must]
     static = [*sites.taints, *sites.preferences, *(layout[row] for row in must)]
-    # A node without a domain is told from the others in any case.
+    # Always separate the nodes that lack a topology key from those that have it.
     group = _refined(np.zeros(nodes, dtype=np.int64), [*static, *(layout[row] > 0 for row in others)])
     fine = np.zeros(len(layout), dtype=np.bool_)
     for row in sorted(others, key=lambda row: int(layout[row].max(initial=0))):
@@ -146,11 +152,11 @@ def _groups(relations: Relations, reads: Ints, sites: Sites) -> tuple[Mask, Ints
 
 
 def _refined(group: Ints, columns: list[npt.NDArray[Any]]) -> Ints:
-    """int64[N]: groups of nodes that are in one group and alike in all columns."""
+    """Split groups so that the nodes of each agree in all `columns`. Returns int64[N]."""
     varied = [column for column in columns if len(column) and (column != column[0]).any()]
     if not varied:
         return group
-    # The bits of whole floats are as good a key as their values.
+    # Integer-valued floats can be grouped by their bit patterns.
     keys = np.ascontiguousarray(np.column_stack([group, *varied]), dtype=np.float64).view(np.int64)
     return grouped(keys)[0].astype(np.int64)
 
@@ -167,11 +173,11 @@ def _leaves(group: Ints) -> dict[str, Any]:
     return {"leaf": leaf, "size": size, "first": first, "leaves": int(padded.sum())}
 
 
-# -- nodes that stand apart ------------------------------------------------------------------
+# -- Marked nodes ----------------------------------------------------------------------------
 
 
 def _lists(reads: Ints, relations: Relations, load: Load, pods_of_kin: Ints) -> Ints:
-    """int64[K + 1]: where each kin's list begins, with room for all nodes that pods may ever set apart."""
+    """Return the start of each selector class's list, int64[K + 1], sized for all nodes that can become marked."""
     from k8slab.kernels.scheduling.inter_pod import GAINS
 
     gains, kins = rows_of(relations, GAINS), len(pods_of_kin)
@@ -187,12 +193,12 @@ def _lists(reads: Ints, relations: Relations, load: Load, pods_of_kin: Ints) -> 
 
 
 def _largest(place: npt.NDArray[np.int32]) -> int:
-    """How many nodes the largest domain of a layout has."""
+    """Return the number of nodes in the largest domain of a layout."""
     return int(np.bincount(place)[1:].max(initial=0))
 
 
 def _members(reads: Ints, relations: Relations) -> dict[str, Any]:
-    """Marks.member_first, member_start and member, for the layouts that are read."""
+    """Return the `member_first`, `member_start` and `member` fields, for the layouts that are read."""
     first, starts, members = np.zeros(len(relations.layout), dtype=np.int64), [0], [np.zeros(0, dtype=np.int32)]
     for layout in np.unique(reads[:, _LAYOUT]).tolist():
         slots = 1 + int(relations.counter[reads[reads[:, _LAYOUT] == layout, _COUNTER], 2].max())

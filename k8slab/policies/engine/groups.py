@@ -1,7 +1,7 @@
-"""The groups: rules that compare nodes, at the cost of a few groups of alike nodes and of the nodes that stand apart.
+"""The groups path: builds the arrays for `kernels.scheduling.group_placement`, and estimates whether it pays off.
 
-What they are is told in kernels.scheduling.group_forest. Here they are made: which layouts make groups, which pods a
-kin looks at host by host, how much room all that takes, and whether it is worth while.
+It supports scores that are normalized across nodes. A pod costs time in proportion to the pod classes, node groups and
+marked nodes, instead of all nodes. `kernels.scheduling.group_forest` describes the data structure.
 """
 
 from __future__ import annotations
@@ -26,34 +26,34 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.group_forest import Forest, Rows, Scratch
     from k8slab.kernels.scheduling.group_placement import News
 
-# Nanoseconds, measured: what the scan spends on a node; what this path spends on a pod, for each class's
-# score, for each group and each listed node; and once on each score that it fills in at the start.
+# Measured costs in nanoseconds. The scan, per pod: each node. This path, per pod: a constant, each class, each group
+# and each listed node. This path, once: each initial score.
 _SCAN_NODE, _POD, _CLASS, _GROUP, _LISTED, _FILLED = 20.0, 1_000.0, 20.0, 50.0, 2.0, 2.0
-_ENTRY_BYTES: Final = 34  # of a listed node, where the kin is one class and asks about one thing
+_ENTRY_BYTES: Final = 34  # per listed node, for a selector class with one pod class and one read
 
 
 class Groups(Scan):
-    """The kernel's arrays, kept in step with the run's snapshot; it can run as a plain scan, too."""
+    """The arrays of the groups kernel for one run. It can also run as a plain scan."""
 
     def __init__(self, problem: Problem, run: Run) -> None:
         super().__init__(problem, run)
         self._grouped = False
         self._plan: Grouping | None = None
 
-    # -- whether ------------------------------------------------------------------------
+    # -- Applicability and cost ---------------------------------------------------------
 
     def refusal(self) -> str:
-        """Why these pods can't be placed by groups, "" if they can."""
+        """Return the reason why this path cannot place the pods, or ""."""
         if self._problem.gpu_want is not None:
             return "its pods share GPUs"
         if len(self.stretches()) > 1:
-            return "its pods see nodes in too many ways to hold them all at once"
+            return "its pods have too many distinct node constraints to fit in memory"
         if self._problem.highest > np.iinfo(np.int32).max - 8:
             return "its scores are too large"
         return ""
 
     def pays_off(self) -> bool:
-        """Whether groups cost a pod less than the scan of all nodes, as far as can be told beforehand."""
+        """Estimate whether this path is faster than the scan, and fits in memory."""
         problem, pods = self._problem, len(self._problem.pod_class)
         # Grouping the nodes takes as long as scanning them for a few pods.
         if pods < 16 or _POD + _CLASS * problem.classes > _SCAN_NODE * problem.nodes:
@@ -81,13 +81,13 @@ class Groups(Scan):
         return int(leaves * self._problem.classes * leaf + _ENTRY_BYTES * plan.start[-1])
 
     def _dtype(self) -> type[np.signedinteger[Any]]:
-        """The smallest integer for the scores, and as far below 0 for those of marked nodes."""
+        """Return the smallest signed integer type that holds the scores."""
         return np.int16 if self._problem.highest < np.iinfo(np.int16).max - 8 else np.int32
 
-    # -- placing ------------------------------------------------------------------------
+    # -- Placement ----------------------------------------------------------------------
 
     def place_by_groups(self, report: Callable[[int], None]) -> Decisions:
-        """Place all pods; one that fits nowhere and may preempt is handed to the run, which asks in numpy."""
+        """Place all pods, preempting for unschedulable pods where the policy allows it."""
         if not self._problem.nodes or not len(self._problem.pod_class):
             return self._run.decisions("groups")
         plan, self._grouped = self._planned(), True
@@ -125,22 +125,22 @@ class Groups(Scan):
         )
 
     def _changed(self, node: int, slots: list[tuple[int, int]]) -> None:
-        """Note what is to be scored again: the node, and those that counts elsewhere on them mark or release."""
+        """Queue the node for rescoring, with the nodes that the changed counts can mark or release."""
         if self._grouped:
             found = np.array(sorted(set(slots)), dtype=np.int64).reshape(-1, 2)
             nodes = np.unique(np.concatenate([[node], *self._planned().members(found)]))
             self._news = _news(False, nodes.astype(np.int64), slots=found)
 
     def _all_nodes(self) -> News:
-        """All nodes; those of equal amounts and descriptions have equal rows, which are scored once."""
+        """Return the initial update for all nodes. Identical nodes are scored once."""
         load, rows = self._load, self._rows
         columns: list[npt.NDArray[Any]] = [rows.allocatable.T, load.requested.T, load.nonzero.T]
         columns += [load.ports.T, rows.allowed, rows.bonus]
-        # The bits of whole floats are as good a key as their values.
+        # Integer-valued floats can be grouped by their bit patterns.
         alike, first = grouped(np.ascontiguousarray(np.column_stack(columns), dtype=np.float64).view(np.int64))
         return _news(True, np.arange(self._problem.nodes), like=first[alike])
 
-    # -- the kernel's arrays ------------------------------------------------------------
+    # -- Kernel arrays ------------------------------------------------------------------
 
     def _empty_forest(self, plan: Grouping) -> Forest:
         from k8slab.kernels.scheduling.group_forest import FANOUT, Forest
@@ -151,7 +151,7 @@ class Groups(Scan):
         node[plan.leaf] = np.arange(self._problem.nodes)
         drawn = rows - leaves if self._draws[0] else 0
         return Forest(
-            # Rows that fill a level up to whole families fit nothing.
+            # Padding rows stay infeasible.
             best=np.full((rows, classes), -1, dtype=self._dtype()),
             ties=np.zeros((drawn, classes), dtype=np.int32),
             fits=np.zeros((len(plan.size), classes), dtype=np.int32),
@@ -179,7 +179,7 @@ class Groups(Scan):
         tracked[rows_of(self._relations, HARD)[:, 0]] = 1
         unset = np.zeros_like(tracked)
         return Marks(
-            # In the order of the columns.
+            # In the order of the column constants in group_counts.
             kins=np.column_stack([plan.start, none, none, score_start, amount_start, plan.read_start, class_start]),
             entries=np.empty((entries, 4), dtype=np.int32),
             head=np.full(self._problem.nodes, -1, dtype=np.int32),
@@ -236,7 +236,7 @@ class Groups(Scan):
 
 
 def _parts(pair: Pair | None, adjusted: bool) -> npt.NDArray[np.float64]:
-    """float64[1 or 2, 4]: see kernels.scheduling.group_forest.Rows."""
+    """Return the fused scorer weights, float64[1 or 2, 4], for the leaf inputs of the forest."""
     if pair is None:
         return np.zeros((1, 4))
     of_use, *of_resources, of_balance = pair.weight.tolist()
@@ -253,5 +253,5 @@ def _news(whole: bool, nodes: Ints, like: Ints | None = None, slots: Ints | None
 
 
 def _starts(sizes: Ints) -> Ints:
-    """int64[K + 1]: where parts of these sizes begin, one after the other."""
+    """Return the offsets, int64[K + 1], of consecutive parts with these sizes."""
     return np.append(0, np.cumsum(sizes)).astype(np.int64)

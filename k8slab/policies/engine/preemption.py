@@ -1,7 +1,7 @@
-"""Preemption beside a compiled path: the dry run as a kernel on columns, the snapshot brought up to date only if asked.
+"""Preemption for the compiled paths. A kernel runs the dry runs, and the snapshot is updated only on demand.
 
-The kernel decides for pods whose place hangs on amounts alone. For the others, which look at
-other pods or ports, and for policies with filters of a user's, the run decides in numpy.
+The kernel handles preemptors that are limited only by resources. Pods with inter-pod constraints or host ports, and
+policies with user-defined filters, fall back to the NumPy implementation.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, Guests, Known, Nodes, Work
     from k8slab.policies.policy import Policy
 
-# How much is kept at most of what searches found; the oldest go first.
+# Memory limit for cached dry runs. The oldest entries are evicted first.
 KNOWN_BYTES: Final = int(os.environ.get("K8SLAB_PREEMPTION_BYTES", 2**27))
 _KNOWN_BYTES_A_NODE: Final = 40
 Codes32 = npt.NDArray[np.int32]
 
 
 def may_preempt(run: Run) -> Mask:
-    """bool[P]: the pods for which others might have to go if they fit nowhere."""
+    """Return bool[P]: the pods that may preempt others if they are unschedulable."""
     pods = run.snapshot.pods
     if run.policy.post_filter is None or not len(pods):
         return np.zeros(len(pods), dtype=np.bool_)
@@ -50,7 +50,7 @@ def may_preempt(run: Run) -> Mask:
 
 
 def most_dry_runs(run: Run) -> int:
-    """How many nodes may have to be tried without some of their pods, if no pod fits anywhere."""
+    """Estimate the number of preemption dry runs if every pod is unschedulable."""
     rule, nodes = run.policy.post_filter, len(run.snapshot.nodes)
     if rule is None:
         return 0
@@ -58,18 +58,18 @@ def most_dry_runs(run: Run) -> int:
 
 
 def knows_rules(policy: Policy) -> bool:
-    """Whether the kernel has a policy's own rules for preemption and for nodes, but for those that heed other pods."""
+    """Return whether the kernel implements a policy's preemption and its filters, apart from inter-pod ones."""
     kinds = [type(item) for item in policy.filters]
     known = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *OF_OTHER_PODS}
     if type(policy.post_filter) is not DefaultPreemption or plugins.NodeResourcesFit not in kinds or {*kinds} - known:
         return False
-    # Where one is short of room, preemption might help, whatever a filter that is asked later would say.
+    # A node that fails the fit check is a preemption candidate regardless of any static filter that runs later.
     return {*kinds[kinds.index(plugins.NodeResourcesFit) :]}.isdisjoint(STATIC_FILTERS)
 
 
 @dataclass(frozen=True)
 class Change:
-    """What a preemption changed on a node. pod : who came; victims : who went, in their order"""
+    """The result of one preemption: the node, the preemptor and the victims in eviction order."""
 
     node_row: int
     pod: int
@@ -77,11 +77,11 @@ class Change:
 
 
 class Preemptions:
-    """Decides about pods that fit nowhere, as `Run.place` does but without asking every plug-in about all nodes.
+    """Preempts for unschedulable pods as the stepwise path does, without running every plugin on every node.
 
-    alone : gives whether a pod's place hangs on amounts alone, as the counts of other pods now are
+    resource_only : returns whether only resources restrict a pod, given the current inter-pod counts
 
-    The caller hands pods over in their order, and keeps its own counts by the change that it is given.
+    The caller passes pods in order, and applies each result to its own arrays.
     """
 
     def __init__(self, run: Run, problem: Problem, alone: Callable[[int], bool] = lambda pod: True) -> None:
@@ -105,18 +105,18 @@ class Preemptions:
         }
         promised = [bool(spec.nominated_to) for spec in (*self._pods.specs.values, PLAIN)]
         self._promised = np.array(promised)[self._pods.specs.codes]
-        self._seen = 0  # the pods before are in the columns here
+        self._seen = 0  # pods before this index are already in the kernel's arrays
         if run.gpus is not None:
             bound = run.snapshot.devices.held_by(run.snapshot.bound, self._bound_row).amounts
             self._held = np.concatenate([bound, run.gpus.held])
 
     @property
     def requested(self) -> Ints:
-        """int64[N, R]: what nodes hold, as of the last pod that was handed over."""
+        """int64[N, R]: the requested amounts of the nodes, as of the last call to `place`."""
         return self._nodes.requested
 
     def place(self, pod: int) -> Change | None:
-        """Let others go for a pod that fits nowhere; None if it stays without a node."""
+        """Preempt for an unschedulable pod. Return None if it stays unschedulable."""
         already = len(self._run.evictions)
         if (gpus := self._run.gpus) is not None:
             self._held[self._before + self._seen : self._before + pod] = gpus.held[self._seen : pod]
@@ -142,7 +142,7 @@ class Preemptions:
         return Change(node, pod, victims)
 
     def _search(self, pod: int, searches: Searches) -> bool:
-        """Let the kernel decide, and note who had to go."""
+        """Select victims with the kernel, and record the evictions."""
         from k8slab.kernels.scheduling import preemption
 
         run, priority = self._run, int(self._pods.priority[pod])
@@ -165,7 +165,7 @@ class Preemptions:
         return int(self._bound_guest[eviction.row]) if eviction.bound else self._before + eviction.row
 
     def _use_budgets(self, victims: list[Eviction]) -> None:
-        """As preemption.use_budgets; what was found on nodes holds no longer where a budget is short now."""
+        """Charge the victims to their disruption budgets, and invalidate dry runs that a short budget affects."""
         snapshot, guests, work = self._run.snapshot, self._guests, self._work
         for victim in victims:
             crowd, guest = snapshot.bound if victim.bound else snapshot.incoming, self._guest(victim)
@@ -178,14 +178,14 @@ class Preemptions:
                     self._nodes.version[self._nodes_of(budget)] += 1
 
     def _nodes_of(self, budget: int) -> Ints:
-        """int64[.]: the nodes of a budget's pods; some may have left."""
+        """Return the nodes of a budget's pods, possibly including pods that were evicted."""
         protected = np.searchsorted(self._guests.protected, np.flatnonzero(self._guests.budgets == budget), "right") - 1
         bound, pods = protected[protected < self._before], protected[protected >= self._before] - self._before
         chosen = self._run.chosen[pods]
         return np.concatenate([self._run.snapshot.placed.node_rows[self._bound_row[bound]], chosen[chosen >= 0]])
 
     def _ask_run(self, pod: int) -> bool:
-        """Let numpy decide, and take in what it did."""
+        """Select victims with the NumPy implementation, and apply the result to the kernel's arrays."""
         from k8slab.kernels.scheduling import preemption
 
         run, before, already = self._run, self._before, len(self._run.evictions)
@@ -203,17 +203,17 @@ class Preemptions:
 
 
 class Searches:
-    """What searches among nodes are made with, and what they found, by what tells preemptors apart.
+    """The parameters of victim searches, and their cached dry runs by preemptor key.
 
-    Nodes are described as they were at the beginning.
+    The cache assumes that static node attributes do not change.
 
-    checked : bool[R]  the resources that must be free
-    limit   : when a search may stop, see kernels.scheduling.preemption.find_victims
+    checked : bool[R]  the resources that the fit check covers
+    limit   : the candidate limit; see `kernels.scheduling.preemption.find_victims`
     """
 
     def __init__(self, policy: Policy, schema: ResourceSchema, nodes: int) -> None:
         rule = policy.post_filter
-        assert rule is not None, "only a policy that preempts searches"
+        assert rule is not None, "expected a policy with a post_filter"
         fit = next(item for item in policy.filters if isinstance(item, plugins.NodeResourcesFit))
         self.checked = np.array([not fit.ignores(name) for name in schema.names], dtype=np.bool_)
         self.limit = (int(rule.candidate_percent), int(rule.candidates))
@@ -224,14 +224,14 @@ class Searches:
         self._most = max(1, KNOWN_BYTES // (_KNOWN_BYTES_A_NODE * max(nodes, 1)))
 
     def known(self, key: Hashable, snapshot: Callable[[], Snapshot], pod: int) -> Known:
-        """What was found for pods of this key; nothing yet for the first of them, which is this one of a snapshot."""
+        """Return the cached dry runs for a key. A new entry is initialized from `pod` of the snapshot."""
         if key not in self._found:
             arrays = self._arrays()
             self._found[key] = self._nothing_found(snapshot(), pod, arrays)
         return self._found[key]
 
     def _arrays(self) -> tuple[Codes32, Codes32, Ints]:
-        """Room for what a search finds: that of the oldest one, once memory is full."""
+        """Return the arrays for a new cache entry, reusing those of the oldest one if the cache is full."""
         from k8slab.kernels.scheduling.preemption import COSTS
 
         if len(self._found) >= self._most:
@@ -251,16 +251,16 @@ class Searches:
         return Known(count, potential, version, costs)
 
 
-# -- the kernel's columns ------------------------------------------------------------
+# -- Kernel arrays -------------------------------------------------------------------
 
 
 def empty_nodes(allocatable: Ints, requested: Ints) -> Nodes:
-    """The nodes of these amounts, int64[R, N], without guests."""
+    """Return node records with these amounts, int64[R, N], and empty pod lists."""
     from k8slab.kernels.scheduling.preemption import NOBODY, Nodes
 
     count = requested.shape[1]
     return Nodes(
-        # Copies in any case: of one node a transposed array is contiguous already.
+        # Always copy: for a single node the transpose is already contiguous, and would be shared.
         allocatable=allocatable.T.copy(order="C"),
         requested=requested.T.copy(order="C"),
         least=np.full(count, -1, dtype=np.int32),
@@ -278,14 +278,14 @@ def device_search(want: int, free: Ints, size: Ints, held: Ints, nominated: npt.
 
 
 def _by_importance(placed: PlacedPods) -> Ints:
-    """int64[B]: bound pods by node, those of each from the most important on: a search then reads memory in line."""
+    """Order bound pods by node and then by descending importance, so that a search reads memory sequentially."""
     pods = placed.pods
     keys = (np.arange(len(pods)), pods.started_ns, -pods.priority.astype(np.int64), placed.node_rows)
     return np.lexsort(keys)
 
 
 def _guests(run: Run, bound: Ints) -> Guests:
-    """The pods that ran before, in this order, then those to schedule."""
+    """Return the records of the bound pods in the order `bound`, followed by the pods to schedule."""
     from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, Guests
 
     crowds = ((run.snapshot.bound, bound), (run.snapshot.incoming, np.arange(len(run.snapshot.pods))))
@@ -300,7 +300,7 @@ def _guests(run: Run, bound: Ints) -> Guests:
 
 
 def work_for(amounts: tuple[int, ...], guests: int, budgets: Sequence[DisruptionBudget]) -> Work:
-    """Scratch for searches among so many guests. amounts : (R, N)"""
+    """Allocate the scratch buffers for searches among `pod_count` pods. shape : (R, N)"""
     from k8slab.kernels.scheduling.preemption import Work
 
     resources, nodes = amounts
@@ -320,7 +320,7 @@ def work_for(amounts: tuple[int, ...], guests: int, budgets: Sequence[Disruption
 
 
 def protected(charged: list[Mask], guests: int) -> tuple[Codes32, Codes32]:
-    """int32[G + 1] where each guest's budgets begin, and int32[.] the budgets. charged : bool[G] of each budget"""
+    """Return each pod's budgets in CSR form: offsets int32[G + 1] and budgets int32[.]. masks : bool[G] per budget"""
     guest, budget = np.nonzero(np.array(charged, dtype=np.bool_).reshape(len(charged), guests).T)
     start = np.zeros(guests + 1, dtype=np.int32)
     start[1:] = np.cumsum(np.bincount(guest, minlength=guests))
@@ -328,7 +328,7 @@ def protected(charged: list[Mask], guests: int) -> tuple[Codes32, Codes32]:
 
 
 def protects(budget: DisruptionBudget, pods: PodColumns) -> Mask:
-    """bool[P]: as preemption._protecting tells it of one pod."""
+    """Return bool[P]: the pods that a budget covers, by the same rules as in `policies.preemption`."""
     if not budget.selector:
         return np.zeros(len(pods), dtype=np.bool_)
     there = [(value or "") == budget.namespace for value in (*pods.namespaces.values, None)]

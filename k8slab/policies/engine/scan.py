@@ -1,4 +1,8 @@
-"""The scan: all of a policy's rules in one compiled loop over nodes a pod, and the arrays that it runs on."""
+"""The scan path: builds the arrays for `kernels.scheduling.scan`, and runs it.
+
+The kernel evaluates all plugins on every node, so a pod costs O(N). Static plugin results are computed once per
+constraint class. If those tables would exceed the memory limit, pods are processed in segments.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ Row = tuple[int, ...]
 
 
 class Scan:
-    """The kernel's arrays, kept in step with the run's snapshot."""
+    """The arrays of the scan kernel for one run."""
 
     def __init__(self, problem: Problem, run: Run) -> None:
         self._problem = problem
@@ -63,10 +67,10 @@ class Scan:
         self._left = np.zeros(1, dtype=np.int64)
         self._preemptions: Preemptions | None = None
 
-    # -- what nodes' descriptions say ----------------------------------------------
+    # -- Static tables -------------------------------------------------------------
 
     def stretches(self) -> Sequence[tuple[int, int]]:
-        """Pods (start, stop) whose tables fit in memory together."""
+        """Return the (start, stop) ranges of pods whose static tables fit in memory together."""
         most = max(1, SITE_BYTES // (25 * max(self._problem.nodes, 1)))
         pods = len(self._problem.pod_class)
         if len(self._samples) <= most:
@@ -80,24 +84,24 @@ class Scan:
         return list(zip(starts, [*starts[1:], pods], strict=True))
 
     def enter(self, start: int, stop: int) -> None:
-        """Ask filters and scores about the nodes for the pods of a stretch."""
+        """Compute the static tables for the pods of one segment."""
         here = np.unique(self._site[self._problem.pod_class[start:stop]])
         rows, self._sites = _described(self._run, self._problem, self._samples[here].tolist())
         of_site = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
         of_site[:, here] = rows
         self._classes.key[:4] = of_site[:, self._site]
 
-    # -- placing -------------------------------------------------------------------
+    # -- Placement -----------------------------------------------------------------
 
     def place_all(self, report: Callable[[int], None]) -> Decisions:
-        """Place all pods, each looking at all nodes or the policy's sample; where none fits others may have to go."""
+        """Place all pods by scanning all nodes or the policy's sample, preempting where the policy allows it."""
         for start, stop in self.stretches():
             self.enter(start, stop)
             in_batches(start, stop, self.place, report)
         return self._run.decisions("scan")
 
     def place(self, part: tuple[int, int]) -> None:
-        """Place the pods (start, stop)."""
+        """Place the pods in the range (start, stop)."""
         start, stop = part
         while start < stop:
             start = self._advance(start, stop)
@@ -106,7 +110,7 @@ class Scan:
                 start += 1
 
     def _advance(self, start: int, stop: int) -> int:
-        """Place pods up to `stop`, or to one that is to be handed over; gives where it ended."""
+        """Run the kernel up to `stop`, or to a pod that needs preemption. Return the index of the next pod."""
         from k8slab.kernels.scheduling import sampling
         from k8slab.kernels.scheduling import scan as kernels
 
@@ -132,7 +136,7 @@ class Scan:
         return reached
 
     def _hand_over(self, pod: int) -> None:
-        """Let others go for a pod, and count what that changed."""
+        """Attempt preemption for a pod, and apply the result to the kernel's arrays."""
         if self._preemptions is None:
             self._preemptions = Preemptions(self._run, self._problem, self._is_alone)
         change = self._preemptions.place(pod)
@@ -149,10 +153,10 @@ class Scan:
         self._changed(node, slots)
 
     def _changed(self, node: int, slots: list[tuple[int, int]]) -> None:
-        """For those who keep more than counts: a node's amounts changed, and what counters hold in these slots."""
+        """Hook for subclasses: preemption changed a node's usage and the counts in these (counter, slot) pairs."""
 
     def _is_alone(self, pod: int) -> bool:
-        """Whether the pod's place hangs on amounts alone."""
+        """Return whether only resources, and no inter-pod constraint, currently restrict the pod."""
         from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, HARD, WANTED
         from k8slab.kernels.scheduling.scan import KIN_KEY, PORTS_KEY
 
@@ -167,7 +171,7 @@ class Scan:
         return not self._load.totals[away].any()
 
     def _count(self, crowd: Crowd, row: int, node: int, by: int) -> list[tuple[int, int]]:
-        """Count a pod that came to a node, or went, beside what is requested; gives counters and slots."""
+        """Update NonZeroRequested, ports and counters for an added or removed pod. Return the changed slots."""
         load, slots = self._load, []
         load.nonzero[:, node] += by * (crowd.nonzero(row) // self._problem.units[:, 0])
         load.ports[self._snapshot.port_rows(crowd.pods.spec(row)), node] = by > 0
@@ -205,18 +209,18 @@ def _sample(run: Run) -> Sample | None:
     return Sample(order, run.policy.sampling.wanted(len(order)), start, run.starts)
 
 
-# -- tables of what nodes' descriptions say ----------------------------------------------
+# -- Static tables -----------------------------------------------------------------------
 
 
 class _Distinct:
-    """Rows of an array, equal ones once."""
+    """A table that stores each distinct row once."""
 
     def __init__(self) -> None:
         self._numbers: dict[bytes, int] = {}
         self._rows: list[npt.NDArray[Any]] = []
 
     def add(self, row: npt.NDArray[Any]) -> int:
-        """The number of this row."""
+        """Return the index of a row, adding it if it is new."""
         key = row.tobytes()
         if key not in self._numbers:
             self._numbers[key] = len(self._rows)
@@ -224,12 +228,12 @@ class _Distinct:
         return self._numbers[key]
 
     def table(self, nodes: int, dtype: type) -> npt.NDArray[Any]:
-        """[., N]: the rows by their numbers."""
+        """Return the rows as an array of shape [., N]."""
         return np.array(self._rows, dtype=dtype).reshape(len(self._rows), nodes)
 
 
 def _described(run: Run, problem: Problem, samples: list[int]) -> tuple[Ints, Sites]:
-    """int64[4, S] a row in each table for each of these pods, and the tables."""
+    """Return each sample pod's row in each of the four static tables, int64[4, S], and the tables."""
     from k8slab.kernels.scheduling.scan import Sites
 
     scores = {type(score): (score, weight) for score, weight in active_scores(run.policy, run.snapshot)}
@@ -253,13 +257,13 @@ def _described(run: Run, problem: Problem, samples: list[int]) -> tuple[Ints, Si
     return rows, Sites(*(table.table(problem.nodes, dtype) for table, dtype in zip(tables, dtypes, strict=True)))
 
 
-# -- tables of what pods ask of other pods -------------------------------------------------
+# -- Inter-pod tables ----------------------------------------------------------------------
 
 
 class Related:
-    """Writes down by numbers what the plug-ins prepared in a snapshot, and what ports pods want.
+    """Encodes host ports, and the inter-pod constraints that plugins prepared in a snapshot, as kernel tables.
 
-    first : int64[C]  a pod of each class
+    first : int64[C]  one pod of each class
     """
 
     def __init__(self, policy: Policy, snapshot: Snapshot, first: Ints) -> None:
@@ -273,7 +277,7 @@ class Related:
         self._numbers = {id(counter): number for number, counter in enumerate(snapshot.counters)}
 
     def classes(self, problem: Problem) -> Classes:
-        """What tells pods apart; their sites are still to come."""
+        """Return the pod classes. The caller fills in their rows in the static tables."""
         from k8slab.kernels.scheduling.scan import KEYS, KIN_KEY, PORTS_KEY, Classes
 
         fit = next(item for item in self._policy.filters if isinstance(item, plugins.NodeResourcesFit))
@@ -287,19 +291,19 @@ class Related:
         )
 
     def keys(self) -> Ints:
-        """int64[2, C]: where each class's lists are, by its kin and by its ports."""
+        """Return int64[2, C]: each class's keys into the tables, by selector class and by port set."""
         kin = self._snapshot.incoming.kin
         place = np.searchsorted(self._kins, kin[self._first]) if len(kin) else np.zeros_like(self._first)
         return np.array([place, self._ports])
 
     def relations(self) -> Relations:
-        """All tables."""
+        """Build all inter-pod tables."""
         from k8slab.kernels.scheduling.inter_pod import Relations
 
         scores = [score for score, _ in self._policy.scores]
         hard, soft = self._spreads(self._policy.filters), self._spreads(scores)
         near, liking = self._neighbours(self._policy.filters), self._neighbours(scores)
-        # In the order of company.HARD, SOFT, ...
+        # In the order of the table constants in kernels.scheduling.inter_pod.
         tables: list[list[list[Row]]] = [
             [[self._hard(spread) for spread in of.hard] for of in hard],
             [[self._soft(spread, of.usable) for spread in of.soft] for of in soft],
@@ -321,7 +325,7 @@ class Related:
             rows=rows,
         )
 
-    # -- what each kin looks at -------------------------------------------------------
+    # -- Constraints by selector class ------------------------------------------------
 
     def _spreads(self, items: Iterable[object]) -> list[Spreads]:
         return self._prepared(items, plugins.PodTopologySpread, _NO_SPREADS)
@@ -330,7 +334,7 @@ class Related:
         return self._prepared(items, plugins.InterPodAffinity, _NOBODY)
 
     def _prepared(self, items: Iterable[object], kind: type, nothing: Any) -> list[Any]:
-        """What the plug-in of a kind prepared for each kin with pods to schedule."""
+        """Return the data that a plugin type prepared for each selector class with pods to schedule."""
         found = [self._snapshot.prepared(item) or {} for item in items if type(item) is kind]
         return [found[0].get(kin, nothing) if found else nothing for kin in self._kins]
 
@@ -354,10 +358,10 @@ class Related:
     def _layout(self, domain: npt.NDArray[Any]) -> int:
         return self._layouts.add((1 + domain).astype(np.int32))
 
-    # -- what is counted --------------------------------------------------------------
+    # -- Counters ---------------------------------------------------------------------
 
     def gains(self, kin: int) -> list[Row]:
-        """(counter, by how much) a pod of a kin counts."""
+        """Return the (counter, increment) pairs for a pod of a selector class."""
         if kin not in self._gains_of:
             each = [int(counter.gain[kin]) for counter in self._snapshot.counters]
             self._gains_of[kin] = [(number, gain) for number, gain in enumerate(each) if gain]
@@ -382,7 +386,7 @@ def _column(numbers: Ints) -> list[Row]:
 
 
 def _written(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
-    """The tables' lists one after the other, and where each begins; see kernels.scheduling.inter_pod.Relations."""
+    """Concatenate the lists of all tables. Return `start` and `rows` of the kernel's `Relations`."""
     longest = max(map(len, tables))
     lists = [rows for table in tables for rows in (*table, *([[]] * (longest + 1 - len(table))))]
     start = np.cumsum([0, *map(len, lists[:-1])], dtype=np.int64).reshape(len(tables), longest + 1)

@@ -1,4 +1,4 @@
-"""A run of pods on a snapshot, one after another: who went where and who had to go; the path that any policy has."""
+"""The state of a placement run, and the stepwise path, which supports every policy."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ if TYPE_CHECKING:
 
 @dataclass(eq=False)
 class Run:
-    """Pods on their way: the snapshot as it is now, and what was decided.
+    """One batch of pods being placed: the current snapshot and the decisions so far.
 
-    departures : int64[P]  how many pods have arrived when it leaves, -1 if it stays; None if all stay
-    chosen    : int64[P]  node rows, -1 for none; a pod that had to go is on none
-    evictions : who had to go, in order
-    given_up  : pods that fitted nowhere and lost the promise of a node by that, in order
-    starts    : int64[P]  where each pod's search among the nodes began; None where all nodes are looked at
-    gpus      : the GPU devices as a compiled path tracks them; None if only the snapshot does
+    departures : int64[P]  the number of arrivals after which each pod departs, or -1; None if no pod departs
+    chosen     : int64[P]  node rows; -1 for pods that are unplaced or were evicted
+    evictions  : the evictions, in order
+    given_up   : the unschedulable pods that lost their nominated node, in order
+    starts     : int64[P]  the position at which each pod's node search started; None without sampling
+    gpus       : the GPU devices as a compiled path tracks them; None if only the snapshot does
 
-    What is decided elsewhere is told by `chosen` and `note`; `catch_up` then brings the snapshot along.
+    Compiled paths record decisions through `chosen` and `record_preemption`. `catch_up` applies them to the snapshot.
     """
 
     policy: Policy
@@ -47,7 +47,7 @@ class Run:
     starts: Ints | None = None
     gpus: Gpus | None = None
     _lowest: int | None = None
-    # Up to which pod, and which eviction, the snapshot knows what was decided.
+    # The numbers of pods and evictions that the snapshot reflects.
     _known_pods: int = 0
     _known_evictions: int = 0
     _left: int = 0
@@ -60,7 +60,7 @@ class Run:
 
     @cached_property
     def leaving(self) -> tuple[Ints, Ints]:
-        """int64[P], int64[.]: the pods second[: first[p]] have left before pod p comes; both are empty if all stay."""
+        """(count: int64[P], order: int64[.]): pods order[: count[p]] depart before pod p. Empty without departures."""
         if self.departures is None:
             return np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
         who = np.flatnonzero(self.departures >= 0)
@@ -68,7 +68,7 @@ class Run:
         return np.searchsorted(self.departures[who], np.arange(len(self.departures)), side="right"), who
 
     def see_off(self, pod: int) -> None:
-        """Let those go that leave before a pod comes."""
+        """Remove the pods that depart before `pod` arrives."""
         first, who = self.leaving
         if len(first):
             for gone in who[self._left : first[pod]].tolist():
@@ -77,7 +77,7 @@ class Run:
             self._left = int(first[pod])
 
     def place(self, pod: int) -> None:
-        """Judge the next pod, let others go for it where the policy does that, and charge its node."""
+        """Evaluate the next pod, preempt for it if necessary and allowed, and charge it to its node."""
         if self.starts is not None:
             self.starts[pod] = self.snapshot.search_start
         judged = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties)
@@ -91,13 +91,13 @@ class Run:
         self._known_pods, self._known_evictions = pod + 1, len(self.evictions)
 
     def _may_ask(self, pod: int) -> bool:
-        """Whether others would go for a pod, if any of them matter less."""
+        """Return whether the policy and the pod's spec allow it to preempt."""
         spec = self.snapshot.pods.spec(pod)
         profile = self.policy.for_pod(self.snapshot.pods, pod)
         return profile.post_filter is not None and spec.may_preempt and not spec.gates
 
     def _help(self, pod: int, judged: Evaluation) -> int:
-        """Let others go for a pod that fits nowhere; gives its node. If there is none, -1, it loses its promise."""
+        """Preempt for an unschedulable pod and return its node. On failure, clear its nomination and return -1."""
         if self.snapshot.pods.priority[pod] > self.lowest_priority:
             found = self.policy.preempt(self.snapshot, pod, judged, seed=self.seed, ties=self.ties)
             for victim in found.victims:
@@ -112,24 +112,24 @@ class Run:
 
     @property
     def lowest_priority(self) -> int:
-        """The lowest of all pods', bound or to be scheduled."""
+        """The lowest priority among bound pods and pods to schedule."""
         if self._lowest is None:
             priorities = (self.snapshot.placed.pods.priority, self.snapshot.pods.priority)
             self._lowest = min((int(part.min()) for part in priorities if len(part)), default=0)
         return self._lowest
 
     def _evict(self, victim: Guest, node_row: int, by: int) -> None:
-        # The victims' grace passes before the next pod comes: here a preemptor has its node at once.
+        # Batch placement has no grace period: victims terminate immediately, and the preemptor gets the node.
         eviction = Eviction(victim.row, victim.crowd is self.snapshot.bound, node_row, by)
         take_off(self.snapshot, eviction)
         if not eviction.bound:
             self.chosen[victim.row] = -1
         self.evictions.append(eviction)
 
-    # -- decided elsewhere -----------------------------------------------------------
+    # -- Decisions from compiled paths -----------------------------------------------
 
     def note(self, pod: int, node_row: int, evictions: list[Eviction]) -> None:
-        """Others had to go for a pod: it has their node. The snapshot isn't told."""
+        """Record a preemptor's node and its victims, without updating the snapshot."""
         for eviction in evictions:
             if not eviction.bound:
                 self.chosen[eviction.row] = -1
@@ -137,7 +137,7 @@ class Run:
         self.chosen[pod] = node_row
 
     def catch_up(self, pod: int) -> None:
-        """Bring the snapshot to how it is before a pod, after all that was decided without it, in that order."""
+        """Apply to the snapshot, in order, all decisions made before `pod` that it does not reflect yet."""
         gone = self.evictions[self._known_evictions :]
         where = self.chosen[self._known_pods : pod].copy()
         for eviction in gone:
@@ -153,7 +153,7 @@ class Run:
         self._known_pods, self._known_evictions = pod, len(self.evictions)
 
     def _assume(self, where: Ints, first: int, start: int, stop: int) -> int:
-        """Assume the pods from `start` to before `stop` that had a node; gives `stop`. where : of pod `first` and on"""
+        """Assume the placed pods in [start, stop), and return `stop`. nodes : the node of each pod from `first` on"""
         pods = np.arange(start, stop)
         node_rows = where[start - first : stop - first]
         if (node_rows >= 0).any():
@@ -161,7 +161,7 @@ class Run:
         return stop
 
     def decisions(self, path: Path) -> Decisions:
-        """What came of it."""
+        """Return the result of the run."""
         next_start = self.snapshot.search_start
         return Decisions(
             self.chosen, path, tuple(self.evictions), self._devices(), self.starts, next_start, tuple(self.given_up)
@@ -176,7 +176,7 @@ class Run:
 
 
 def take_off(snapshot: Snapshot, eviction: Eviction) -> None:
-    """Tell a snapshot who had to go; its budgets allow less from now on."""
+    """Remove a victim from a snapshot, and charge its disruption budgets."""
     use_budgets(snapshot, Guest(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
     if eviction.bound:
         snapshot.evict(eviction.row)
@@ -185,9 +185,9 @@ def take_off(snapshot: Snapshot, eviction: Eviction) -> None:
 
 
 def place_stepwise(run: Run, report: Callable[[int], None], start: int = 0) -> Decisions:
-    """Place all pods from `start` on in numpy, plug-in by plug-in: any policy, no compilation, no rounding."""
+    """Place all pods from `start` on in NumPy, one plugin at a time, with no compilation and no rounding."""
     pods, kinds = len(run.snapshot.pods), _kinds(run, start)
-    # Those that fitted nowhere since the last pod found a node.
+    # The classes that were unschedulable since the last successful placement.
     in_vain: set[int] = set()
     for pod in range(start, pods):
         run.see_off(pod)
@@ -204,7 +204,7 @@ def place_stepwise(run: Run, report: Callable[[int], None], start: int = 0) -> D
 
 
 def _kinds(run: Run, start: int) -> Ints:
-    """int64[P]: equal numbers for pods from `start` on of which one fits nowhere if the other doesn't."""
+    """Return int64[P]: classes such that, from `start` on, if one pod is unschedulable then so are the others."""
     policy, pods = run.policy, run.snapshot.pods
     known = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *OF_OTHER_PODS}
     filters = {type(item) for profile in policy.profiles for item in profile.filters}

@@ -1,7 +1,8 @@
-"""The tree: scores of all nodes for classes of pods, under maxima; for rules that look at one node at a time.
+"""The tree path: builds the arrays for `kernels.scheduling.tree`, and estimates whether it pays off.
 
-Classes that many pods have get a column each. The cost of a change grows with the
-columns, so the few pods of rare classes ask blocks of nodes instead.
+It applies to policies that evaluate each node independently. Each frequent pod class gets a column in a max-tree of
+node scores. The cost of an update grows with the number of columns, so rare classes use the branch-and-bound search of
+`kernels.scheduling.blocks` instead.
 """
 
 from __future__ import annotations
@@ -29,28 +30,27 @@ if TYPE_CHECKING:
     from k8slab.policies.policy import Policy
 
 TREE_BYTES: Final = int(os.environ.get("K8SLAB_TREE_BYTES", 3 * 2**29))
-# The top of a tree: few rows, and a level whose nodes 16 bits can count.
+# The top level has at most this many rows, unless that takes more levels than 16-bit tie counts allow.
 _TOP_ROWS: Final = 8
 _TOP_LEVEL: Final = 5
 _LINE_BYTES: Final = 64
-# What a column costs each change; what a look at the blocks costs, and more for each node; and what it costs a
-# change that there are blocks, which are now and then made anew: nanoseconds, as measured on 3,000 to 100,000
-# nodes with 1,000 and 3,000 classes. Only how they compare matters.
+# Costs in nanoseconds: one column per update; a block search, fixed and per node; block maintenance per update, fixed
+# and per node. Measured on 3,000 to 100,000 nodes with 1,000 and 3,000 classes. Only the ratios matter.
 _COLUMN_NS: Final = {"lowest": 3.5, "random": 7.0}
 _LOOK_NS: Final = 9_000.0
 _LOOK_NODE_NS: Final = {"lowest": 0.75, "random": 2.0}
 _KEEP_NS: Final = 2_000.0
 _KEEP_NODE_NS: Final = 0.12
-# What a column costs once, a node: to be filled, mostly memory that the system has to clear.
+# The initial cost of a column per node, mostly for the operating system to clear the memory.
 _FILL_NODE_NS: Final = 4.0
-# So few classes get a column each: that is as fast, and then the blocks needn't be compiled.
+# Up to this many classes, all get a column. That is equally fast, and avoids compiling the block kernels.
 FEW: Final = 256
-# Nodes in more groups than this would stand in blocks that are nearly empty.
+# With more node groups, the blocks would be nearly empty.
 MOST_GROUPS: Final = 64
 
 
 def tree_is_faster(problem: Problem, ties: Ties) -> bool:
-    """A pod costs the scan all nodes, the tree its columns; and the tree must fit in memory."""
+    """Estimate whether the tree beats the scan and fits in memory. A pod costs O(columns) instead of O(nodes)."""
     columns = int((columns_of(problem, ties) >= 0).sum())
     best = np.dtype(_dtype(problem)).itemsize
     size = problem.nodes * columns * (best * 8 / 7 + (ties == "random") / 5)
@@ -58,7 +58,7 @@ def tree_is_faster(problem: Problem, ties: Ties) -> bool:
 
 
 def columns_of(problem: Problem, ties: Ties) -> npt.NDArray[np.int32]:
-    """int32[C]: each class's column in the tree, -1 for those that cost least without."""
+    """Return int32[C]: each class's tree column, or -1 if the blocks are cheaper for it."""
     pair = pair_of(problem)
     if pair is None:
         return np.arange(problem.classes, dtype=np.int32)
@@ -66,7 +66,7 @@ def columns_of(problem: Problem, ties: Ties) -> npt.NDArray[np.int32]:
     # Blocks do not track GPU devices.
     if problem.gpu_want is None and problem.classes > FEW and len(groups_of(problem)[1]) <= MOST_GROUPS:
         chosen = _worth_a_column(problem, ties)
-    # Classes that use resources alike like the same nodes: side by side they change together, 64 by 64.
+    # Classes with similar resource ratios prefer the same nodes. Making them adjacent means that fewer strips change.
     mean = problem.allocatable.sum(axis=1) / max(problem.allocatable.shape[1], 1)
     asked = [problem.request[row] / max(mean[row], 1.0) for row in (pair.first, pair.second)]
     column = np.full(problem.classes, -1, dtype=np.int32)
@@ -75,7 +75,7 @@ def columns_of(problem: Problem, ties: Ties) -> npt.NDArray[np.int32]:
 
 
 def _worth_a_column(problem: Problem, ties: Ties) -> Ints:
-    """int64[.]: the classes that so many pods have that a column costs less than looks at the blocks."""
+    """Return the classes that are frequent enough for a column to cost less than block searches."""
     many = np.bincount(problem.pod_class, minlength=problem.classes)
     order = np.argsort(-many, kind="stable")
     left = 1.0 - np.append(0, np.cumsum(many[order])) / max(len(problem.pod_class), 1)
@@ -87,19 +87,19 @@ def _worth_a_column(problem: Problem, ties: Ties) -> Ints:
 
 
 def _dtype(problem: Problem) -> type[np.unsignedinteger[Any]]:
-    """The smallest integer for 1 + the scores."""
+    """Return the smallest unsigned integer type that holds the encoded scores."""
     return next((kind for kind in (np.uint8, np.uint16) if problem.highest < np.iinfo(kind).max), np.uint32)
 
 
 def place_by_tree(problem: Problem, run: Run, report: Callable[[int], None]) -> Decisions:
-    """Place all pods; one that fits nowhere and may preempt is handed to the run, which asks in numpy."""
+    """Place all pods, preempting for unschedulable pods where the policy allows it."""
     if problem.nodes and len(run.snapshot.pods):
         in_batches(0, len(run.snapshot.pods), _Grown(problem, run).place, report)
     return run.decisions("tree")
 
 
 class _Grown:
-    """A filled tree, kept in step with the run's snapshot."""
+    """The filled tree and the other arrays of the tree kernel for one run."""
 
     def __init__(self, problem: Problem, run: Run) -> None:
         from k8slab.kernels.scheduling.tree import Classes, fill_tree
@@ -133,7 +133,7 @@ class _Grown:
         fill_tree(self._tree, state, self._scoring, self._pair, group, first, self._draws[0])
 
     def place(self, part: tuple[int, int]) -> None:
-        """Place the pods (start, stop)."""
+        """Place the pods in the range (start, stop)."""
         from k8slab.kernels.scheduling.tree import place_by_tree
 
         at, stop = self._at, part[1]
@@ -158,7 +158,7 @@ class _Grown:
                 at[0] += 1
 
     def _hand_over(self, pod: int) -> None:
-        """Let others go for a pod, and score the node again where that happened."""
+        """Attempt preemption for a pod, and rescore the affected node."""
         from k8slab.kernels.scheduling.tree import rescore
 
         if self._preemptions is None:
@@ -225,13 +225,16 @@ def _points_of(problem: Problem, request: Floats, pair: Pair | None) -> Points:
 
 
 def verdicts_of(problem: Problem, run: Run) -> tuple[npt.NDArray[np.int32], Ints, npt.NDArray[np.bool_]]:
-    """int32[C] the site of each class, int64[S] a pod of each, bool[N, S] the nodes whose descriptions it accepts."""
+    """Run the static filters once per constraint class.
+
+    Returns each pod class's constraint class, int32[C], one pod of each, int64[S], and the allowed nodes, bool[N, S].
+    """
     site, samples = sites(run.snapshot.pods, problem.first)
     return site, samples, accepted(run.policy, run.snapshot, samples)
 
 
 def accepted(policy: Policy, snapshot: Snapshot, samples: Ints) -> npt.NDArray[np.bool_]:
-    """bool[N, S]: the nodes that these pods may use, by all filters but the fit."""
+    """Return bool[N, S]: the nodes that pass the static filters for each sample pod."""
     verdicts = np.empty((len(snapshot.nodes), len(samples)), dtype=np.bool_)
     for column, pod in enumerate(samples.tolist()):
         verdicts[:, column] = allowed_nodes(policy, snapshot, pod)
@@ -239,14 +242,19 @@ def accepted(policy: Policy, snapshot: Snapshot, samples: Ints) -> npt.NDArray[n
 
 
 def kinds_of(verdicts: npt.NDArray[np.bool_]) -> tuple[npt.NDArray[np.int32], npt.NDArray[np.int32], Ints]:
-    """int32[K, S] -1 where a site may use nodes of a kind, else 0; int32[N] nodes' kinds; int64[K] a node of each."""
+    """Group nodes into kinds with equal static filter results.
+
+    Returns int32[K, S] (-1 if a constraint class may use a kind, else 0), each node's kind, int32[N], and one node of
+    each kind, int64[K].
+    """
     kind, first = grouped(np.packbits(verdicts, axis=1).astype(np.int64))
     return np.ascontiguousarray(-verdicts[first].astype(np.int32)), kind, first
 
 
 def alike(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[N] a number for equal rows of whole numbers, and int64[G] a row of each."""
-    # The bits of whole floats are as good a key as their values.
+    """Group equal rows of integer-valued columns. Return each row's group, int32[N], and one row per group, int64[G].
+    """
+    # Integer-valued floats can be grouped by their bit patterns.
     return grouped(np.column_stack(columns).astype(np.float64).view(np.int64))
 
 
@@ -254,14 +262,14 @@ def alike(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
 
 
 def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], ties: Ties) -> Tree:
-    """A tree over so many nodes, none of which fits any class."""
+    """Return a tree in which every node is infeasible for every class."""
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
     from k8slab.kernels.scheduling.tree import Tree
 
     offset, rows = [0], nodes
     while True:
         above = -(-rows // FANOUT)
-        # Rows that pad a level to full families fit nothing.
+        # Padding rows stay infeasible.
         offset.append(offset[-1] + above * FANOUT)
         if rows <= _TOP_ROWS or len(offset) > _TOP_LEVEL + 1:
             break
@@ -282,7 +290,7 @@ def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], t
 
 
 def _aligned(rows: int, dtype: type[np.unsignedinteger[Any]]) -> npt.NDArray[Any]:
-    """[rows, LANES] zeros; each row begins where a line of the processor's cache does, so that it is in one fewer."""
+    """Return zeros of shape [rows, LANES], aligned so that each row spans as few cache lines as possible."""
     from k8slab.kernels.scheduling.lanes import LANES
 
     size = rows * LANES * np.dtype(dtype).itemsize
@@ -292,10 +300,10 @@ def _aligned(rows: int, dtype: type[np.unsignedinteger[Any]]) -> npt.NDArray[Any
 
 
 def groups_of(problem: Problem, kind: npt.NDArray[np.int32] | None = None) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[N] and int64[G]: nodes that may stand in one block.
+    """Group the nodes that may share a block. Return each node's group, int32[N], and one node per group, int64[G].
 
-    They must be alike in kind, static score and which resources they have. Alike in size they needn't be, but
-    where there are few sizes the bounds are closer.
+    Nodes of a group must have the same kind, static score and set of resources. If there are few node sizes, groups are
+    also split by size, which tightens the bounds.
     """
     kinds = np.zeros(problem.nodes) if kind is None else kind
     by_size = alike(*problem.allocatable, kinds, problem.bonus)
@@ -303,7 +311,7 @@ def groups_of(problem: Problem, kind: npt.NDArray[np.int32] | None = None) -> tu
 
 
 def blocks_of(problem: Problem, leaves: Leaves, pair: Pair, spare: int = 0) -> Blocks:
-    """The nodes in blocks. spare : so many groups may come later"""
+    """Build and fill the blocks. spare : the number of groups that may be added later"""
     from k8slab.kernels.scheduling.blocks import SIZE, Blocks, fill_blocks
     from k8slab.kernels.scheduling.lanes import LANES
 
@@ -311,7 +319,7 @@ def blocks_of(problem: Problem, leaves: Leaves, pair: Pair, spare: int = 0) -> B
     group, first = groups_of(problem, leaves.kind)
     groups = len(first) + spare
     full = -(-nodes // SIZE) + groups
-    # Room for those that change, until all are ordered anew: little, as all of it has to be looked at.
+    # Keep the overflow blocks few, because every search computes a bound for each of them.
     count = full + 2 + full // 48 + 2 * groups
     resources = len(problem.allocatable)
 

@@ -1,4 +1,10 @@
-"""Deciding over comings and goings at the speed of compiled code, where a policy looks at one node at a time."""
+"""Incremental placement with a score index, for policies that evaluate each node independently.
+
+The index (`kernels.scheduling.score_index`) holds every node's score for every pod class. Before each decision, the
+nodes that the state's journal mentions are read and rescored, so the index reflects the state. A decision costs O(log
+N) and a changed node O(C log N). The index is rebuilt, in O(N * C), when a new pod class appears, when its spare
+capacity for nodes runs out, or when a change invalidates its units or static scores.
+"""
 
 from __future__ import annotations
 
@@ -35,34 +41,37 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.score_index import Board, Promises
 
 _DESCRIBES: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
-# So many nodes may come, at least, before a table is made anew.
+# The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
-# The last level of a table's maxima has no more rows: they are looked at one by one.
+# The maximum number of rows in the top level of the index, which every lookup scans.
 _TOP_ROWS: Final = 16
 Key = tuple[int, ...]
 
 
 @dataclass(eq=False)
 class _Table:
-    """A filled board, and what it was made from. It has room for nodes that come; those that go stay until it is full.
+    """A filled score index with spare capacity, and the data that it was built from. Removed nodes stay until a
+    rebuild.
 
-    board  : of the nodes that it has, a part of `store`
-    rows   : int64[n]  the state's row of each node of the board, ascending
-    place  : int64[>= N]  the board's of each node row, -1 for one that it doesn't have
-    gone   : float64[R] the most that a node has which isn't on the board any more
-    pods   : a pod of each class, as it was then
-    site   : int64[C]     see compiled.sites
-    units  : int64[R, 1]
-    blind  : whether of a node's description only state and taints matter
-    column : int64[K]  of each class of pods which of the board's it is; those have K rows that
-    shut   : bool[C]  whether nobody of it may go anywhere here, see odd
-    odd    : bool[K]  classes that have to be decided by a look at more than one node, which is for a Placer. They may
-             go nowhere here
-    raised : what is added to the score of all nodes, so that none that is liked less is below 0
-    soft   : classes that are to be spread softly, which compares nodes as well; None for none
-    known  : how a node was described -> bool[C], int64[C], see descriptions.verdicts: nodes that come and go are as
-             they were
-    templates : of nodes that will come -> the same
+    K pod classes share C index columns.
+
+    store    : the index at full capacity
+    index    : a view of `store` with the nodes that are in use
+    rows     : int64[n]     the state's row of each index node, ascending
+    position : int64[>= N]  the index node of each state row, or -1
+    max_removed : float64[R]  the largest allocatable amounts among the removed nodes that are not in the index
+    pods     : one pod of each class, as of the build
+    constraint_class : int64[C]  of each column
+    samples  : int64[S]     one of `pods` for each constraint class
+    units    : int64[R, 1]
+    ignore_labels : whether state and taints are the only static node attributes that matter
+    column   : int64[K]     the column of each class
+    fallback_columns : bool[C]  the columns of fallback classes, which allow no node
+    needs_fallback   : bool[K]  the classes that cannot be evaluated node by node, and are left to a `Placer`
+    score_offset : added to every score, so that negative static scores stay at or above 0
+    soft     : the soft topology spread constraints, or None
+    by_node_key : cached static results, (bool[C], int64[C]), by node attributes, which new nodes usually repeat
+    templates   : the same, by the template of a node that will join
     """
 
     store: Board
@@ -85,17 +94,18 @@ class _Table:
 
     @cached_property
     def lone(self) -> Mask | None:
-        """bool[K]: classes that the board alone decides on; None if all are."""
+        """bool[K]: the classes that the index alone can place, or None if it can place all of them."""
         lone = ~self.odd if self.soft is None else ~self.odd & ~self.soft.classes
         return None if lone.all() else lone
 
     def put(self, places: Ints, amounts: Ints, column: Floats) -> int:
-        """Write int64[n, R] into a column of the board: see kernels.scheduling.score_index.put_amounts."""
+        """Write int64[n, R] amounts to an array of the index. See `kernels.scheduling.score_index.put_amounts`."""
         changed: int = kernels.score_index.put_amounts(places, np.ascontiguousarray(amounts), self.units, column)
         return changed
 
     def add(self, rows: Ints, allocatable: Ints) -> bool:
-        """Nodes that came, ascending, of which only allocatable int64[n, R] is known yet; False if they don't fit."""
+        """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False if a rebuild is needed.
+        """
         first, stop, has = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
         places = np.arange(first, stop)
         if stop > len(has) or self.put(places, allocatable, has) < 0:
@@ -105,14 +115,14 @@ class _Table:
         self.rows = np.concatenate([self.rows, rows])
         missing = rows.item(-1) + 1 - len(self.place)
         if missing > 0:
-            # Nodes come one by one.
+            # Grow geometrically, because nodes are added one at a time.
             self.place = np.concatenate([self.place, np.full(max(missing, len(self.place)), -1)])
         self.place[rows] = places
         self.board = _first_of(self.store, stop)
         return True
 
     def keep(self, count: int) -> None:
-        """The first so many nodes stay, the others didn't come; nobody was allowed there."""
+        """Keep the first `count` nodes. The others never joined, so no class is allowed on them."""
         self.place[self.rows[count:]] = -1
         self.store.allocatable[count : len(self.rows)] = 0.0
         self.rows = self.rows[:count]
@@ -120,7 +130,7 @@ class _Table:
 
 
 def _first_of(store: Board, nodes: int) -> Board:
-    """The board of the first so many nodes."""
+    """Return a view of the index with only its first `nodes` nodes."""
     return store._replace(
         allocatable=store.allocatable[:nodes], requested=store.requested[:nodes], nonzero=store.nonzero[:nodes],
         allowed=store.allowed[:nodes], bonus=store.bonus[:nodes], liked=store.liked[:nodes],
@@ -128,13 +138,14 @@ def _first_of(store: Board, nodes: int) -> Board:
 
 
 class Player:
-    """A Placer that also looks ahead over pods that come and go. seed : draws among equal nodes, if the policy does
+    """An incremental placer that keeps a score index, and can fast-forward through pod arrivals and completions.
 
-    Its table has a row of points a node; what is done to the state is read from its journal, and the
-    nodes it names are scored anew. Where the policy looks at more than one node at a time,
-    a Placer decides, and there is no looking ahead: `live` gives None. Where it only does for some pods, as
-    others matter to them, the Placer decides on these, and on those that are asked for at once with them.
-    While a node is promised to a pod there is no looking ahead either.
+    It makes the same decisions as `Placer`, and falls back to one in two cases. If the policy cannot evaluate nodes
+    independently, the fallback places every pod and `fast_forward` returns None. If only some pods depend on other
+    pods, the fallback places each batch that contains one. Fast-forwarding is also unavailable while any pod has a
+    nominated node.
+
+    seed : the seed for random tie-breaking, if the policy uses it
     """
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
@@ -152,19 +163,19 @@ class Player:
         self._able = policy.checks_fit
         self._promised = state.node_columns().nominated is not None
         self._read = state.version
-        # Nodes to be read from the state again, whatever its journal says.
+        # Nodes to read from the state again, even if the journal does not mention them.
         self._stale: set[int] = set()
         self._crowding = Crowding(state)
 
     @property
     def path(self) -> str:
-        """How it decides: "churn", or as the Placer does."""
+        """The execution path: "churn" for the score index, or else the path of the fallback placer."""
         return "churn" if self._able else self._placer.path
 
-    # -- deciding ------------------------------------------------------------------------
+    # -- Placement -----------------------------------------------------------------------
 
     def place(self, pod_rows: Ints) -> Ints:
-        """int64[.]: a node row for each of these waiting pods, decided one after another; -1 where none fits."""
+        """Return a node row for each pending pod, decided in order; -1 where no node fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
         classes = self._ready_for(rows)
         chosen = None if classes is None or np.count_nonzero(self._filled.odd[classes]) else self._place(rows, classes)
@@ -175,16 +186,16 @@ class Player:
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
-        # The table is used only for policies that choose devices by the default rule.
+        # The index is used only for policies that choose devices by the default rule.
         return None if self._able else self._placer.devices(pod_rows)
 
     def forget(self, pod_rows: Ints) -> None:
-        """These pods won't be bound where `place` said: see Placer."""
-        # The table reads all nodes that it gave away from the state again, before it decides the next time.
+        """Withdraw the decisions for these pods. See `Placer.forget`."""
+        # The index needs no action: it rereads every node that it chose before its next decision.
         self._placer.forget(pod_rows)
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
-        """As `place`, by the table; None where a score has rules for some node that it doesn't know."""
+        """Place pods with the index. Return None if a node needs spread rules that the kernel does not implement."""
         table, promises = self._filled, self._promises(rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
@@ -199,12 +210,12 @@ class Player:
             kernels.score_index.place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
-        # What the state isn't told of must be read from it again.
+        # The caller may not bind these pods, so their nodes must be read from the state again.
         self._stale.update(chosen[placed].tolist())
         return chosen
 
     def _promises(self, rows: Ints) -> Promises | None:
-        """What nodes keep for pods that they were promised to, while these have their turn; None where nobody was."""
+        """Return the reservations of nominated pods during this batch, or None if there are none."""
         if not self._somebody_was_promised():
             return None
         state, table = self._state, self._filled
@@ -215,14 +226,17 @@ class Player:
         ranks = state.pod_priority.astype(np.int64)
         kept, shut = np.zeros_like(table.board.requested), np.zeros(len(pods), dtype=np.int32)
         wants = asked_units(state.schema.names, state.pod_request[pods])
-        return kernels.score_index.Promises(pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants)
+        return kernels.score_index.Promises(
+            pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants
+        )
 
     def _somebody_was_promised(self) -> bool:
         self._promised = self._promised and bool((self._state.pod_nominated >= 0).any())
         return self._promised
 
     def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
-        """What comes of a course; None where a Placer decides. See simulation.runtime.fast_forward.PlayerPort."""
+        """Fast-forward through an interval, or return None if that is not possible. See `PlayerPort` for the contract.
+        """
         kinds = self._ready_for(np.concatenate([course.pods.row, course.ends.row]))
         if kinds is None or self._somebody_was_promised():
             return None
@@ -230,7 +244,7 @@ class Player:
         joins = self._announce(course.joins, templates) if templates else course.joins
         if joins is None:
             return None
-        # Each may end; those who come may be told of coming, being bound and ending, those who wait of the last two.
+        # An arriving pod can emit three events, a pending pod two, and a running pod or a joining node one.
         most = len(course.ends.row) + coming + 2 * len(course.pods.row) + len(templates)
         told = Told(_numbers(most), np.empty(most, dtype=np.int8), _numbers(most), _numbers(most))
         refused_ns, refused = _numbers(coming), _numbers(coming)
@@ -245,13 +259,13 @@ class Player:
         return Lived(told, before_ns, line[:waiting], sequence, tried, refused_ns[:new], refused[:new])
 
     def _on_table(self, course: Course, kinds: Ints, joins: Joins) -> Course:
-        """By the table's numbers of classes and nodes. kinds : of those that come or wait, then of those that end"""
+        """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""
         before_ns, at_ns, pods, ends, line, sequence, rules, _, rounds = course
         table, come = self._filled, len(pods.row)
         columns = table.column[kinds]
         row, _, lifetime_ns, priority, may_wait, may_go, *of_queue = pods
         if table.lone is not None:
-            # That the table knows no node for an odd pod means nothing: its instant isn't to be lived through.
+            # The index cannot decide for the other classes, so an attempt on such a pod must end the interval.
             lone = table.lone[kinds[:come]]
             may_wait, may_go = may_wait & lone, may_go & lone
         pods = Pods(row, columns[:come], lifetime_ns, priority, may_wait, may_go, *of_queue)
@@ -259,7 +273,7 @@ class Player:
         return Course(before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds)
 
     def _announce(self, joins: Joins, templates: Sequence[NodeTemplate]) -> Joins | None:
-        """With their places on the table and who may use them; None, and nothing is done, if that can't be told."""
+        """Add joining nodes to the index and fill in `joins`. Return None, and change nothing, if that fails."""
         table = self._filled
         known = [verdict for verdict in map(self._verdict, templates) if verdict is not None]
         has = np.array([template.allocatable for template in templates])
@@ -271,7 +285,7 @@ class Player:
         return Joins(joins.at_ns, joins.row, joins.group, places, np.array([allowed for allowed, _ in known]))
 
     def _verdict(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
-        """bool[C], int64[C]: what classes think of an empty node of a template; None if that can't be told of it."""
+        """Return the static results, (bool[C], int64[C]), for an empty node of a template; None if unsupported."""
         table = self._filled
         if template not in table.templates:
             told = self._judge(columns_of([template], self._state.schema))
@@ -282,7 +296,7 @@ class Player:
         return table.templates[template]
 
     def _judge(self, nodes: NodeColumns) -> tuple[Mask, Ints] | None:
-        """bool[n, C], int64[n, C]: what is said of nodes that are new to the table; None if it has to be made anew."""
+        """Return the static results, (bool[n, C], int64[n, C]), for new nodes; None if a rebuild is needed."""
         table, snapshot = self._filled, Snapshot(nodes, self._filled.pods)
         if not may_look_node_by_node(self._policy, snapshot):
             return None
@@ -293,18 +307,18 @@ class Player:
         return allowed[:, table.site] & ~table.shut, liked[:, table.site]
 
     def settle(self) -> None:
-        """The state was told of all that was lived through."""
+        """Mark the index as current, after the caller has applied the fast-forward events to the state."""
         self._read = self._state.version
 
     @property
     def _filled(self) -> _Table:
-        assert self._table is not None, "no table to decide by"
+        assert self._table is not None, "the score index has not been built"
         return self._table
 
-    # -- keeping in step --------------------------------------------------------------------
+    # -- Synchronization with the state -----------------------------------------------------
 
     def _ready_for(self, rows: Ints) -> Ints | None:
-        """int64[n] the class of each of these pods, with the table in step; None where a Placer has to decide."""
+        """Update the index, and return the class of each pod, int64[n]; None if the fallback must decide."""
         if not self._able:
             return None
         if self._stale or self._read != self._state.version:
@@ -329,7 +343,7 @@ class Player:
             self._table = None
 
     def _renumber(self, rows: Ints) -> None:
-        """These pods may be of another class, and hold more or less of their nodes, which the journal doesn't name."""
+        """Invalidate the classes of updated pods, and their nodes, which the journal entry does not name."""
         self._stale.update({*self._state.pod_node[rows].tolist()} - {-1})
         self._class_of[rows[rows < len(self._class_of)]] = -1
         if not set(self._sample).isdisjoint(rows.tolist()):
@@ -337,7 +351,7 @@ class Player:
         self._hear_of_specs()
 
     def _hear_of_nodes(self, changes: Sequence[Change]) -> bool:
-        """Nodes came, went or are described otherwise; False if the table has to be made anew."""
+        """Apply node additions, removals and updates. Return False if a rebuild is needed."""
         come = _as_rows(_nodes_of(change for change in changes if change.verb == "NODE_ADDED"))
         if len(come) and not self._add(come, self._state.allocatable.T[come]):
             return False
@@ -345,7 +359,7 @@ class Player:
         return self._describe(described) and self._resize(described)
 
     def _add(self, rows: Ints, allocatable: Ints) -> bool:
-        """Nodes that come get a place in the table; False if it has to be made anew for them."""
+        """Append new nodes to the index. Return False if a rebuild is needed."""
         return not self._has_users_scores and self._filled.add(rows, allocatable)
 
     @cached_property
@@ -353,7 +367,7 @@ class Player:
         return any(isinstance(score, UserScore) for score, _ in self._policy.scores)
 
     def _forget_classes(self) -> None:
-        """A pod that stood for its class is another now: all are numbered anew."""
+        """Discard all pod classes and the index, because a sample pod or the class key changed."""
         self._classes.clear()
         self._sample.clear()
         self._class_of[:] = -1
@@ -361,7 +375,7 @@ class Player:
         self._table = None
 
     def _score(self, nodes: Ints) -> bool:
-        """Read what these nodes hold from the state, and score them; False if the table has to be made anew."""
+        """Read these nodes' usage from the state, and rescore them. Return False if a rebuild is needed."""
         table = self._filled
         board, places = table.board, table.place[nodes]
         for amounts, column in zip(self._charged(nodes), (board.requested, board.nonzero), strict=True):
@@ -373,9 +387,9 @@ class Player:
         return True
 
     def _charged(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """int64[R, n] each: nodes' requested and NonZeroRequested; twice the same where no pod tells them apart.
+        """Return the nodes' requested and NonZeroRequested, int64[R, n] each, as a `Snapshot` computes them.
 
-        As Snapshot.nodes.requested and nonzero, for these nodes alone.
+        Both are the same array if no pod makes them differ.
         """
         holds = self._state.requested[:, nodes]
         if not len(self._filled.board.nonzero):
@@ -388,19 +402,19 @@ class Player:
         return holds, nonzero
 
     def _resize(self, nodes: Ints) -> bool:
-        """Read what these nodes have; False if the table has to be made anew."""
+        """Read these nodes' allocatable amounts from the state. Return False if a rebuild is needed."""
         table, board = self._filled, self._filled.board
         changes = table.put(table.place[nodes], self._state.allocatable.T[nodes], board.allocatable)
         if changes < 0:
             return False
         if changes and (board.allocatable.max(axis=0, initial=0.0) != board.largest).any():
-            # The largest node is no longer as large as the scores think that measure by it.
+            # Some scores are normalized by the largest node, so its size must not change.
             largest = np.maximum(board.allocatable.max(axis=0, initial=0.0), table.gone)
             return not (largest != board.largest).any()
         return True
 
     def _describe(self, rows: Ints) -> bool:
-        """Ask the filters of these nodes again; False if a score has come to tell nodes apart that didn't."""
+        """Update these nodes' static results. Return False if they need a score that the index lacks."""
         table, columns = self._filled, self._state.node_columns()
         told = {row: description(columns, row, table.blind) for row in rows.tolist()}
         new = {row: one for row, one in told.items() if one not in table.known}
@@ -416,7 +430,7 @@ class Player:
         return True
 
     def _hear_of_specs(self) -> None:
-        """Pods may say what none did before, and that may be about others, whom labels then tell apart."""
+        """Invalidate the index if there are new pod specs, and the classes if these select by new labels."""
         pods = self._state.pod_columns(np.zeros(0, dtype=np.int64))
         if len(pods.specs.values) == self._specs:
             return
@@ -427,14 +441,14 @@ class Player:
             self._forget_classes()
 
     def _known(self, rows: Ints) -> Ints:
-        """int64[n]: the classes of these pods; a class that is new asks for a new table."""
+        """Return the classes of these pods, int64[n]. A new class invalidates the index."""
         there = self._state.pod_count
         if there > len(self._class_of):
             self._class_of = np.concatenate([self._class_of, np.full(max(there, 64), -1)])
         if there > self._numbered:
             self._hear_of_specs()
-            # All that have a row, though most may come in days: once, not at each stretch. But who has a node as a rule
-            # doesn't ask for one.
+            # Classify future arrivals too, so that the index is rebuilt once instead of in every interval. Skip bound
+            # pods, which are rarely scheduled again.
             new = np.arange(self._numbered, there)
             self._number(new[self._state.pod_node[new] < 0])
             self._numbered = there
@@ -461,12 +475,12 @@ class Player:
         self._class_of[rows] = np.array(numbers, dtype=np.int64)[where]
 
     def _build(self) -> None:
-        """A table of all nodes for all classes so far."""
+        """Build the index for all live nodes and all known classes."""
         sample = np.array(self._sample, dtype=np.int64)
         nodes = replace(self._state.node_columns(), nominated=None)
         snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
         problem = Problem.of(self._policy, snapshot) if may_look_node_by_node(self._policy, snapshot) else None
-        # The scores of which `verdicts` tells may take as much as they add.
+        # Static scores can be negative, so the score range can be twice the maximum.
         if problem is None or 2 * problem.highest >= 2**31 - 1:
             self._able = False
             return
@@ -476,7 +490,7 @@ class Player:
         where = site[problem.pod_class]
         soft = soft_spread(self._policy, snapshot, self._crowding)
         odd = heeds_others(self._policy, snapshot) | compares[where]
-        # Whom nothing but labels tells apart are scored as one.
+        # Classes that differ only in labels share a column.
         amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.gained])[:, problem.pod_class]
         column, first = grouped(np.column_stack([*amounts, where, odd]).astype(np.int64))
         shut, where = odd[first], where[first]
@@ -505,11 +519,11 @@ class Player:
         self._stale.clear()
 
     def __repr__(self) -> str:
-        return f"<Player {self._policy.name}: by {self.path}, {len(self._sample):,} classes>"
+        return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._sample):,} classes>"
 
 
 def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_drawn: bool, *, likes: bool) -> Board:
-    """A board for so many nodes, on which nothing is yet. asks : int32[C], of each class the problem's"""
+    """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
     from k8slab.kernels.scheduling.scan import REQUEST
     from k8slab.kernels.scheduling.score_index import Board
@@ -542,7 +556,7 @@ def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_draw
 
 
 def _board_devices(nodes: NodeColumns, rows: Ints, room: int, want: Ints) -> Gpus:
-    """Return the GPU devices of a board with capacity for `room` nodes, of which `rows` come first."""
+    """Return the GPU devices of an index for `capacity` nodes, of which `rows` come first."""
     from k8slab.kernels.scheduling.gpu_fit import Gpus
 
     width = free_devices(nodes, rows[:0])[0].shape[1]
@@ -553,7 +567,7 @@ def _board_devices(nodes: NodeColumns, rows: Ints, room: int, want: Ints) -> Gpu
 
 
 def _read_devices(gpus: Gpus, places: Ints, nodes: NodeColumns, rows: Ints) -> bool:
-    """Copy the devices of node `rows` to the board; return False if a node has more devices than it can hold."""
+    """Copy the devices of node `rows` to the index; return False if a node has more devices than it can hold."""
     free, size = free_devices(nodes, rows)
     if free.shape[1] != gpus.free.shape[1]:
         return False

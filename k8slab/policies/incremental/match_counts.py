@@ -1,4 +1,4 @@
-"""How many pods of some kinds each node holds, kept in step with a state whose pods come and go."""
+"""Per-node counts of the pods that match label selectors, updated from the journal of a cluster state."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.policies.engine.compiled import grouped
 
 _POD_UPDATED = VERBS.index("POD_UPDATED")
-# A namespace, and who is meant there.
+# A namespace and a label selector.
 Group = tuple[str, Selector]
 
 
 class Crowding:
-    """Counts the pods of groups by node, but for those that are leaving, as topology spreading does.
+    """Counts the pods on each node that match each selector. Like topology spreading, it skips terminating pods.
 
-    here : int64[G, >= N]  how many pods of a group each node row holds
+    counts : int64[G, >= N]  the number of matching pods, by selector and node row
     """
 
     def __init__(self, state: ClusterStatePort) -> None:
@@ -31,11 +31,12 @@ class Crowding:
         self._begin()
 
     def _begin(self) -> None:
-        """Forget all but the groups."""
+        """Discard everything except the selectors."""
         self._labels = sorted({rule.key for _, selector in self._groups for rule in selector})
         self._kinds: dict[tuple[int, ...], int] = {}
         self._pods = 0
-        # int64[>= P]: each pod's kind, and where it is counted, -1 for nowhere. bool[K, G]: which groups a kind is of.
+        # Each pod's label class and the node on which it is counted (or -1), int64[>= P]; and the selectors that match
+        # each label class, bool[K, G].
         self._kind_of: Ints = np.zeros(0, dtype=np.int64)
         self._belongs: npt.NDArray[np.bool_] = np.zeros((0, len(self._groups)), dtype=np.bool_)
         self._at: Ints = np.zeros(0, dtype=np.int64)
@@ -43,7 +44,7 @@ class Crowding:
         self._read = -1
 
     def number(self, groups: Sequence[Group]) -> Ints:
-        """int64[n]: the rows of these groups."""
+        """Register selectors, and return their rows in `counts`, int64[n]."""
         known = len(self._groups)
         numbers = [self._groups.setdefault(group, len(self._groups)) for group in groups]
         if len(self._groups) > known:
@@ -51,12 +52,12 @@ class Crowding:
         return np.array(numbers, dtype=np.int64)
 
     def belong(self, pod_rows: Ints) -> Ints:
-        """int64[n, G]: 1 where these pods belong to a group."""
+        """Return int64[n, G]: 1 where a pod matches a selector."""
         self._grow()
         return self._belongs[self._kind_of[pod_rows]].astype(np.int64)
 
     def catch_up(self) -> None:
-        """Take note of what was done to the state."""
+        """Apply the changes to the state since the last call."""
         state, version = self._state, self._state.version
         if self._read == version:
             return
@@ -76,7 +77,7 @@ class Crowding:
         self._move(pods, np.where(state.pod_leaving[pods] == 0, state.pod_node[pods], -1))
 
     def _move(self, pods: Ints, nodes: Ints) -> None:
-        """These pods are counted at these nodes now, -1 for nowhere."""
+        """Count these pods on these nodes instead of their previous ones; -1 for no node."""
         for at, by in ((self._at[pods], -1), (nodes, 1)):
             there = np.flatnonzero(at >= 0)
             if len(there):
@@ -89,7 +90,7 @@ class Crowding:
             more = max(nodes, 2 * self.here.shape[1]) - self.here.shape[1]
             self.here = np.concatenate([self.here, np.zeros((len(self.here), more), dtype=np.int64)], axis=1)
         if pods > len(self._at):
-            # Pods of workloads come one by one.
+            # Grow geometrically, because workloads create pods one at a time.
             more = max(pods, 2 * len(self._at)) - len(self._at)
             self._kind_of = np.concatenate([self._kind_of, np.zeros(more, dtype=np.int64)])
             self._at = np.concatenate([self._at, np.full(more, -1)])

@@ -1,4 +1,4 @@
-"""What may be said of a node by itself: nodes that are described alike needn't be asked about again."""
+"""Static plugin results by node. Nodes with equal static attributes share them, so each is computed once."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from k8slab.policies.plugins.base import Decision, asks
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import Snapshot
 
-# What of a node these say to a pod without a spec are its state and taints.
+# For a pod without a spec, the static result of these filters depends only on the node's state and taints.
 _BLIND: Final = (plugins.NodeUnschedulable, plugins.NodeName, plugins.TaintToleration, plugins.NodeResourcesFit)
 
 
 def is_blind(policy: Policy, pods: PodColumns) -> bool:
-    """Whether of a node's description only its state and taints matter to such pods."""
+    """Return whether a node's state and taints are the only static attributes that matter to these pods."""
     static = [item for profile in policy.profiles for item in profile.filters if is_static(item)]
     affinity = [item for item in static if type(item) is plugins.NodeAffinity]
     known = all(type(item) in _BLIND or item in affinity for item in static)
@@ -28,7 +28,7 @@ def is_blind(policy: Policy, pods: PodColumns) -> bool:
 
 
 def description(nodes: NodeColumns, row: int, blind: bool) -> Any:
-    """A key that is equal for nodes of which static filters say the same."""
+    """Return a key that is equal for nodes with equal static filter results."""
     words = nodes.state.item(row), nodes.alive.item(row), nodes.taints.codes.item(row), nodes.images.codes.item(row)
     if blind:
         return words
@@ -37,11 +37,13 @@ def description(nodes: NodeColumns, row: int, blind: bool) -> Any:
 
 
 def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints, Mask]:
-    """What is said of each node by itself to each of these pods of a snapshot.
+    """Evaluate the static filters and scores on every node for some pods of a snapshot.
 
-    bool[N, n]  whether the filters that look at descriptions allow it
-    int64[N, n] what the scores that compare nodes add to it, below 0 for less than to one of which nothing is said
-    bool[n]     whether these scores have to compare nodes for a pod; 0 is added then
+    Returns three arrays:
+
+    bool[N, n]   whether the node passes the static filters
+    int64[N, n]  the weighted normalized scores, relative to a node without taints or matching preferences; can be
+    negative bool[n]      whether the pod's scores cannot be normalized node by node; its scores are then 0
     """
     allowed = np.zeros((len(snapshot.nodes), len(pods)), dtype=np.bool_)
     liked, compares = np.zeros(allowed.shape, dtype=np.int64), np.zeros(len(pods), dtype=np.bool_)
@@ -59,7 +61,7 @@ def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints
 
 
 def heeds_others(policy: Policy, snapshot: Snapshot) -> Mask:
-    """bool[P]: to which of the pods to schedule others may ever matter."""
+    """Return bool[P]: the pods to schedule whose placement can depend on other pods."""
     items = [item for item in (*policy.filters, *(score for score, _ in policy.scores)) if not is_idle(item, snapshot)]
     items = [item for item in items if hasattr(item, "heeds_others")]
     heeds = np.zeros(len(snapshot.pods), dtype=np.bool_)
@@ -70,7 +72,7 @@ def heeds_others(policy: Policy, snapshot: Snapshot) -> Mask:
 
 
 def labels_asked(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tuple[str, ...] | None:
-    """The labels by which anybody tells pods apart; None where nobody does, by namespace neither."""
+    """Return the label keys by which plugins select pods, or None if they use neither labels nor namespaces."""
     snapshot = Snapshot(nodes, pods)
     items = (*policy.filters, *(score for score, _ in policy.scores))
     asking = [item for item in dict.fromkeys(items) if hasattr(item, "label_keys") and not is_idle(item, snapshot)]

@@ -1,4 +1,4 @@
-"""Deciding on a cluster that changes: pods come and go, nodes fail and join, and a policy's structures keep in step."""
+"""Incremental placement for any policy, on a cluster state in which pods and nodes change."""
 
 from __future__ import annotations
 
@@ -20,24 +20,32 @@ from k8slab.policies.results import Decisions, Path
 from k8slab.policies.ties import Ties, check_ties
 from k8slab.validation import check_seed
 
-# A pod of these is no longer where it was decided to go.
+# After these events, a pod is no longer assumed on its chosen node.
 _MOVES: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")
 
 
 class Placer:
-    """Decides on a state's pods as a policy would, again and again, without starting anew each time.
+    """Places the pending pods of a changing cluster state, one batch at a time.
 
-    policy : decides; its post_filter is left aside, as who has to go is for the caller to ask and to do
-    state  : its columns are read, and what was done to them is read from its journal; nothing is written
-    seed   : draws among equal nodes where ties are random
-    ties   : "lowest", "random", or None for the policy's own rule
-    arrays : name -> [N], the per-node arrays that users' plug-ins ask for, over all node rows
+    Each decision equals that of `Policy.place` on the current columns of the state. A placed pod is assumed to be on
+    its node until the state binds or removes it, or until `forget` is called. A policy that samples nodes starts each
+    search where the previous one ended.
 
-    Each decision is, bit for bit, that of `Policy.place` on the state's columns as they are
-    then. A pod that was given a node counts as if it were bound there, until the state says
-    what became of it: that it was bound, as it is by `state.bind` with the same rows, or
-    removed; or until `forget`. A policy that samples nodes begins each search where the last one ended.
+    Parameters
+    ----------
+    policy : Policy
+        The policy. Its `post_filter` is ignored, because the caller handles preemption.
+    state : ClusterStatePort
+        The state. The placer reads its columns and its journal, and never writes to it.
+    seed : int, default 0
+        The seed for random tie-breaking.
+    ties : {"lowest", "random"}, optional
+        The tie-breaking rule. Defaults to that of the policy.
+    arrays : mapping of str to ndarray, optional
+        The per-node arrays that user-defined plugins read, with one value per node row.
 
+    Examples
+    --------
     >>> from k8slab.policies import policy
     >>> from k8slab.state import ClusterState
     >>> state = ClusterState()
@@ -68,7 +76,7 @@ class Placer:
         self._devices: dict[int, Ints] = {}
         self._path: Path = "stepwise"
         self._search_start = 0
-        # The pods that were decided on last by a policy that samples nodes, and where the search for each began.
+        # With node sampling: the pods of the last batch, and the start position of each search.
         self._searches: tuple[Ints, Ints] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
         with state.lock:
             self._read = len(state.changes(0))
@@ -79,7 +87,7 @@ class Placer:
         return self._path
 
     def sync(self) -> None:
-        """Take in what was done to the state since the last time; `place` does so first."""
+        """Apply the changes to the state since the last call. `place` calls this first."""
         with self._state.lock:
             changes = self._state.changes(self._read)
             self._read += len(changes)
@@ -87,10 +95,10 @@ class Placer:
                 self._note(change)
 
     def place(self, pod_rows: npt.ArrayLike) -> Ints:
-        """Decide on these pods one after another; gives int64[.] node rows, -1 where none fits.
+        """Return a node row for each pod, decided in order; -1 where no node fits.
 
-        Raises StateConflict for a pod that isn't waiting, or that has a node already, by the state or from here;
-        PluginError where a user's plug-in misbehaves. Nothing has changed then.
+        Raises StateConflict if a pod was removed, or is already bound or assumed, and PluginError if a user-defined
+        plugin fails. Nothing changes in either case.
         """
         rows = np.array(pod_rows, dtype=np.int64, ndmin=1)
         with self._state.lock:
@@ -105,9 +113,9 @@ class Placer:
         return np.array([self._devices[pod] for pod in pod_rows.tolist()]) if self._devices else None
 
     def forget(self, pod_rows: npt.ArrayLike) -> None:
-        """These pods won't be bound where `place` said: they count no longer.
+        """Withdraw the decisions for these pods, so that they are no longer assumed.
 
-        A policy that samples nodes goes on where it began to search for the first of them.
+        A policy that samples nodes resumes from where it started the search for the first of them.
         """
         gone = [pod for pod in np.array(pod_rows, dtype=np.int64, ndmin=1).tolist() if pod in self._assumed]
         for pod in gone:
@@ -116,7 +124,7 @@ class Placer:
         if np.isin(gone, rows).any():
             self._search_start = int(starts[np.isin(rows, gone)][0])
 
-    # -- what happened ---------------------------------------------------------------
+    # -- State changes and validation ------------------------------------------------
 
     def _note(self, change: Change) -> None:
         """Stop assuming the pods that the state has bound or removed."""
@@ -126,17 +134,17 @@ class Placer:
 
     def _refuse(self, rows: Ints) -> None:
         state, twice = self._state, np.unique(rows)
-        assert len(twice) == len(rows), "a pod row stands twice in one call"
-        assert not len(rows) or 0 <= twice[0] <= twice[-1] < len(state.pod_node), f"no pod rows: {rows}"
+        assert len(twice) == len(rows), "duplicate pod rows in one call"
+        assert not len(rows) or 0 <= twice[0] <= twice[-1] < len(state.pod_node), f"pod rows out of range: {rows}"
         for pod in rows.tolist():
             node = self._assumed.get(pod, int(state.pod_node[pod]))
             if node >= 0:
                 name = state.node_names[node]
-                raise StateConflict(f"cannot place pod row {pod}: it has a node already, {name!r}")
+                raise StateConflict(f"cannot place pod row {pod}: it is already assigned to node {name!r}")
             if not state.pod_alive[pod]:
                 raise StateConflict(f"cannot place pod row {pod}: it was removed")
 
-    # -- deciding --------------------------------------------------------------------
+    # -- Placement -------------------------------------------------------------------
 
     def _decide(self, rows: Ints) -> Ints:
         decisions = self._afresh(self._nodes(), rows)
@@ -148,7 +156,7 @@ class Placer:
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)
 
     def _afresh(self, nodes: NodeColumns, rows: Ints) -> Decisions:
-        """Decide as a policy does that meets the state for the first time."""
+        """Place the pods on a new snapshot that includes the assumed pods."""
         before = np.array(list(self._assumed), dtype=np.int64)
         pods = self._state.pod_columns(np.concatenate([before, rows]))
         if not len(before):
@@ -162,4 +170,4 @@ class Placer:
         return replace(self._state.node_columns(), arrays=self._arrays)
 
     def __repr__(self) -> str:
-        return f"<Placer {self._policy.name}: by {self.path}, ties {self._ties}>"
+        return f"<Placer {self._policy.name}: path {self.path}, ties {self._ties}>"

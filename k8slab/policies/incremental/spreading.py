@@ -1,4 +1,4 @@
-"""Pods that are to be spread softly, and that others don't matter to otherwise: what a table of nodes knows of them."""
+"""Kernel tables for pods whose only inter-pod constraints are soft topology spread constraints."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ if TYPE_CHECKING:
 
 
 class SoftSpread(NamedTuple):
-    """The constraints of a table's C classes.
+    """The soft spread constraints of the C pod classes of a score index.
 
-    spreads : of the kernel, with no nodes yet
-    keys    : the topology keys
-    strict  : bool[T]  whether the score would pass over a node without the key
-    checked : of each key, how many of its values are known not to be empty: they only come, one with each host
+    spreads : the kernel's tables, without nodes
+    keys    : the T topology keys
+    strict  : bool[T]  whether the score ignores nodes that lack the key
+    checked : for each key, the number of its values that are known to be nonempty. Values are only appended, so each is
+              checked once
     """
 
     spreads: Spreads
@@ -36,11 +37,11 @@ class SoftSpread(NamedTuple):
 
     @property
     def classes(self) -> npt.NDArray[np.bool_]:
-        """bool[C]: which have constraints."""
+        """bool[C]: the classes that have constraints."""
         return self.spreads.first[1:] > self.spreads.first[:-1]
 
     def on(self, nodes: NodeColumns, rows: Ints, here: Ints) -> Spreads | None:
-        """With these nodes; None where the score has rules for some that aren't here."""
+        """Return the tables for these nodes, or None if a node lacks a strict key or has an empty value."""
         columns = [nodes.labels.get(key) for key in self.keys]
         domain = np.zeros((len(self.keys), len(rows)), dtype=np.int64)
         for number, column in enumerate(columns):
@@ -53,7 +54,7 @@ class SoftSpread(NamedTuple):
 
 
 def soft_spread(policy: Policy, snapshot: Snapshot, crowding: Crowding) -> SoftSpread | None:
-    """Of the pods to schedule, each a class of its own; None if none can be decided so."""
+    """Build the tables with one class per pod of the snapshot. Return None if the kernel applies to no pod."""
     from k8slab.kernels.scheduling.spreading import Spreads
 
     scores = [(item, weight) for item, weight in policy.scores if type(item) is PodTopologySpread]
@@ -64,7 +65,7 @@ def soft_spread(policy: Policy, snapshot: Snapshot, crowding: Crowding) -> SoftS
     every = [(pod, one) for pod, constraints in enumerate(asked) for one in constraints]
     if not every:
         return None
-    # kube-scheduler's own defaults alone don't want nodes to have their keys.
+    # Only kube-scheduler's system default constraints tolerate nodes without the topology key.
     named = {one.topology_key: False for _, one in every}
     named |= {one.topology_key: True for pod, one in every if pods.spec(pod).spread or item.defaults}
     keys = tuple(named)

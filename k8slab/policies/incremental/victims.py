@@ -1,4 +1,4 @@
-"""Who has to go for the pods of a state that changes, at the speed of compiled code."""
+"""Compiled victim selection on a changing cluster state. See `kernels.scheduling.preemption`."""
 
 from __future__ import annotations
 
@@ -42,22 +42,22 @@ if TYPE_CHECKING:
 _PREEMPTED: Final = LEAVING.index("preempted")
 _DESCRIBES: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
 _POD_UPDATED: Final = VERBS.index("POD_UPDATED")
-# So many nodes or pods may come, at least, before all is read anew.
+# The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
 
 
 class Found(NamedTuple):
-    """What a search came to: the node, and the rows of the pods that have to go from there; -1 and () for none."""
+    """The result of a search: the node and the pod rows of the victims; -1 and an empty array if there is none."""
 
     node_row: int
     victims: Ints
 
 
 class Chances(NamedTuple):
-    """Where preemption may help a pod to which others matter.
+    """The nodes on which preemption might help a pod with inter-pod constraints.
 
-    node_rows : int64[K]  rising
-    lost      : bool[K]   where those who would stay keep it away
+    node_rows : int64[K]  ascending
+    blocked   : bool[K]   whether the pods that cannot be preempted still exclude it from the node
     """
 
     node_rows: Ints
@@ -65,17 +65,16 @@ class Chances(NamedTuple):
 
 
 def without_pods(nodes: NodeColumns) -> NodeColumns:
-    """The nodes as they are described, as if nobody was there or had been promised one."""
+    """Return the nodes without their bound and nominated pods."""
     return replace(nodes, bound=None, bound_specs=(), nominated=None)
 
 
 class Victims:
-    """Searches a state as a policy's post_filter does, for pods to which nobody who might go matters but by his room.
+    """Selects victims as a policy's post_filter does, if potential victims affect the preemptor only by resources.
 
-    seed : as of Policy.preempt
+    The pod lists follow the state's journal, and the dry run for a node is cached until that node changes.
 
-    Who is where is kept in step by the state's journal, and what was found on a node holds until something changes
-    there.
+    seed : as in `Policy.preempt`
     """
 
     _work: Work
@@ -93,16 +92,18 @@ class Victims:
         self._meant: list[tuple[str, Selector | None]] | None = None
 
     def can(self, pod: PodColumns) -> bool:
-        """Whether it decides on this one pod: no filter asks who else is on a node. For others ask the policy."""
+        """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `candidates`."""
         self._hear_of_specs()
         spec = pod.spec(0)
         heeds = spec.ports or spec.gates or spec.affinity or spec.anti_affinity or any(one.hard for one in spec.spread)
         return self._able and not heeds and not (self._apart and self._is_kept_away(pod))
 
     def chances(self, snapshot: Snapshot, judged: Evaluation) -> Chances | None:
-        """Of the first pod of a snapshot, to which others matter; None where some of those who might go do.
+        """Return the candidate nodes for the first pod of a snapshot, which has inter-pod constraints.
 
-        judged : by the policy, which found no node
+        Returns None if the kernel does not apply, for example because a potential victim affects those constraints.
+
+        evaluation : the policy's result for the pod, with no feasible node
         """
         self._hear_of_specs()
         if not self._able or snapshot.pods.spec(0).gates or self._some_who_may_go_matter(snapshot):
@@ -119,7 +120,7 @@ class Victims:
 
     @staticmethod
     def _some_who_may_go_matter(snapshot: Snapshot) -> bool:
-        """Whether one who matters less than the first pod, as it has a node, changes what a filter says but by room."""
+        """Return whether a bound pod of lower priority affects the first pod's inter-pod filters."""
         there, spec = snapshot.bound, snapshot.pods.spec(0)
         lower = np.flatnonzero(there.pods.priority < snapshot.pods.priority[0])
         kins = np.unique(there.kin[lower]) if len(there.kin) else there.kin
@@ -132,11 +133,14 @@ class Victims:
     def find(
         self, pod: PodColumns, promised: int, budgets: Sequence[DisruptionBudget], chances: Chances | None = None
     ) -> Found | None:
-        """Who has to go for this one pod; None where it may not ask, still waits for others to go, or fits by now.
+        """Select victims for a single pod.
 
-        promised : the node that it was promised, -1 for none
-        budgets  : as they are now
-        chances  : of a pod that `can` doesn't know and that fits nowhere
+        Returns None if the pod may not preempt, is still waiting for earlier victims to terminate, or fits without
+        preemption.
+
+        nominated_row : the pod's nominated node, or -1
+        budgets       : the current disruption budgets
+        candidates    : required for an unschedulable pod that `supports` rejects
         """
         if not pod.spec(0).may_preempt:
             return None
@@ -188,7 +192,7 @@ class Victims:
         return Found(node, np.sort(work.victims[:count]).astype(np.int64))
 
     def _known_of(self, chances: Chances) -> Known:
-        """Nothing, but that who is kept away from a node is so whoever goes."""
+        """Return a new dry run cache in which the blocked nodes are already ruled out."""
         from k8slab.kernels.scheduling.preemption import COSTS, NO_CANDIDATE, Known
 
         rows, lost = chances
@@ -201,7 +205,7 @@ class Victims:
         return bool(((state.pod_priority[there] < priority) & (state.pod_leaving[there] == _PREEMPTED)).any())
 
     def _is_kept_away(self, pod: PodColumns) -> bool:
-        """Whether others, be they there or not, don't want this one near."""
+        """Return whether the anti-affinity of any known pod spec, bound or not, selects this pod."""
         labels, namespace = pod.labels_of(0), pod.namespaces[0] or ""
         of_namespace = self._state.objects.namespaces.get(namespace, {})
         return any(
@@ -210,25 +214,25 @@ class Victims:
         )
 
     def _charge(self, node_rows: Codes32, amounts: Ints) -> None:
-        """Let nodes hold so much more. amounts : int64[n, R]"""
+        """Add amounts, int64[n, R], to the requested resources of these nodes."""
         np.add.at(self._nodes.requested, node_rows, amounts)
         self._nodes.version[node_rows] += 1
 
-    # -- keeping in step -----------------------------------------------------------------
+    # -- Synchronization with the state --------------------------------------------------
 
     def _hear_of_specs(self) -> None:
-        """Pods may say what none did before."""
+        """Collect the anti-affinity terms of new pod specs, and check that the kernel still applies."""
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
         for spec in specs[self._specs :]:
             self._apart += spec.anti_affinity
-            # Of a pod that counts for another amount than it requests the state doesn't know what its node holds.
+            # The state's requested amounts omit adjustments, so they would be wrong for such a pod's node.
             self._able &= not any(item.held for item in spec.adjustments)
         self._specs = len(specs)
         if tracks_devices(self._policy) and self._state.node_label(SLICING_LABEL) is not None:
             self._able = False  # the kernel does not model MIG slices
 
     def _catch_up(self) -> None:
-        """Take in what was done to the state."""
+        """Apply the changes to the state since the last call."""
         from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, move
 
         state = self._state
@@ -256,7 +260,7 @@ class Victims:
             self._nodes.version[changed] += 1
 
     def _begin(self) -> None:
-        """Nobody is anywhere, and there is room for more."""
+        """Allocate empty arrays with spare capacity."""
         from k8slab.kernels.scheduling.preemption import HELD, Guests
 
         state, resources = self._state, len(self._state.schema)
@@ -270,7 +274,7 @@ class Victims:
         self._meant = None
 
     def _heed(self, budgets: Sequence[DisruptionBudget]) -> None:
-        """Whom budgets protect, and how many of these may go now."""
+        """Update the pods that each budget covers, and its allowed disruptions."""
         state, meant = self._state, [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
         if meant != self._meant:
@@ -286,6 +290,6 @@ class Victims:
             self._guests = self._guests._replace(protected=start, budgets=np.concatenate([charged, more]))
         work = self._work
         if ((np.minimum(allowed, work.allowed) < work.most) & (allowed != work.allowed)).any():
-            # A budget is, or was, short for those on some node.
+            # The change affects the budget violations on some node, so invalidate all dry runs.
             self._nodes.version[:] += 1
         work.allowed[:] = work.left[:] = allowed
