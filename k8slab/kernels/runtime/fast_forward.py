@@ -2,8 +2,7 @@
 
 The loop merges the sorted inputs with a heap of the completions of pods that it binds, and places pods with a score
 index. It records events in a buffer and does not change the cluster state. Each binding, completion or join costs one
-index update. A pending pod is retried only after a completion or a join, and is first tested on the affected nodes
-only.
+index update. A pending pod is retried only after a completion or a join, and is first tested on the affected nodes.
 
 The events equal those of the normal event loop. The loop stops before any time step in which another controller would
 act. If it detects that during a step, it rolls the step back.
@@ -450,8 +449,7 @@ def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
 
     input_tuples : the input, from its `as_tuples` method
     index_tuple  : a score index as a plain tuple. It already contains the joining nodes, with no class allowed
-    rows         : int64[N]      the state's row of each index node, ascending. The input's `node` arrays hold index
-        nodes
+    rows         : int64[N]      the state's row of each index node, ascending. The input refers to index nodes
     tie_break    : see `score_index.draw_for`
     event_tuple  : output: an event buffer as a plain tuple
     queue        : int64[n + W]  the pending pods; updated in place

@@ -22,8 +22,7 @@ class Pods(NamedTuple):
     priority    : int64
     may_wait    : bool   whether a failed attempt has no effect other than leaving the pod pending
     may_bind    : bool   whether binding the pod has no further effect
-    failures, since_ns, sequence : int64  the queue state of pending pods: failed attempts, the time of the last one,
-        and
+    failures, since_ns, sequence : int64  the queue state of pending pods: failed attempts, the time of the last, and
                   the queue sequence number; updated in place
     """
 
@@ -73,8 +72,8 @@ class Rules(NamedTuple):
     backoff_ns : int64[S]  the backoff after the k-th failure; the last value applies to all later failures
     window_ns  : backoffs that end in the same window expire together
     backs_off  : False disables backoff
-    flush_after_ns, flush_period_ns : a pod pending for longer than the first is retried at the next multiple of the
-        second
+    flush_after_ns, flush_period_ns : a pod pending for longer than flush_after_ns is retried at the next multiple of
+                 flush_period_ns
     down       : bool[d]   nodes on which a binding has further effects, such as failed nodes; False beyond d
     """
 
@@ -94,8 +93,7 @@ class Batches(NamedTuple):
     idle_ns  : the batch closes this long after the latest such failure
     max_ns   : the batch closes at most this long after it opened
     retry_ns : while pods are pending, the controller opens a batch itself this long after the latest such failure
-    times    : int64[2]  when the current batch opened (-1 for none), and the time of the latest such failure; updated
-        in
+    times    : int64[2]  when the current batch opened (-1 for none), and the time of the latest failure; updated in
                place. Empty if there is no such controller
     """
 
@@ -160,8 +158,7 @@ class Rounds(NamedTuple):
     next_ns, period_ns : the next scan and the scan period. If no scan can be skipped, period_ns is 0 and next_ns is the
                 time at which the controller is currently due
     before_ns : the schedule is valid before this time
-    threshold : float64[N]  by node row: the node is underutilized if none of `resources` has a larger requested
-        fraction;
+    threshold : float64[N]  by node row: a node is underutilized if no requested fraction of `resources` exceeds this;
                 negative to ignore the node. A node that joins is underutilized. Empty to ignore all nodes
     resources : int64[.]    resource rows
     batches   : the interval ends before a batch closes, or before the controller opens one itself
@@ -228,8 +225,7 @@ class Course(NamedTuple):
 class Lived(NamedTuple):
     """The result of a fast-forward interval.
 
-    before_ns : the first time that was not simulated: the end of the interval, or a time that needs the normal event
-        loop
+    before_ns : the first time not simulated: the end of the interval, or a time that needs the normal event loop
     queue     : int64[W]  the pods that are still pending, in queue order, as indices into the input's `pods`
     sequence  : the next queue sequence number
     attempts  : the number of scheduling attempts

@@ -125,8 +125,7 @@ class Scratch(NamedTuple):
     milli   : int64[D]     one node's free milli-GPU in a trial placement
     classes : float64[7]   one sum for each of CLASSES
     before  : int64[N]     each node's current fragmentation, in milli-GPU * W
-    keys    : int32[S, N]  score * N + (N - 1 - row), or -1 if infeasible. The maximum is the lowest row with the best
-        score
+    keys    : int32[S, N]  score * N + (N - 1 - row), or -1 if infeasible; ties thus go to the lowest row
     seen    : int64[S]     the number of journal entries that a shape's keys reflect; -1 before its first use
     journal : int64[P]     the nodes that changed, in order
     last    : int64[N]     each node's last position in the journal

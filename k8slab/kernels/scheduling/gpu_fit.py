@@ -21,11 +21,11 @@ from k8slab.kernels.arrays import Floats, Ints
 class Gpus(NamedTuple):
     """The GPU state of a placement loop, in device units (milli-GPU or GPU memory).
 
-    free  : int64[N, D]  free units of each device
-    size  : int64[N]     units per device; negative if the node's devices are not tracked
-    limit : float64[N]   the largest request that fits
-    request : float64[C]  the request of each class
-    held  : int64[P, D]  units allocated to each pod
+    free    : int64[N, D]  free units of each device
+    size    : int64[N]     units per device; negative if the node's devices are not tracked
+    limit   : float64[N]   the largest request that fits
+    request : float64[C]   the request of each class
+    held    : int64[P, D]  units allocated to each pod
     """
 
     free: Ints

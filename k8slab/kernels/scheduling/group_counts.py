@@ -29,8 +29,8 @@ class Marks(NamedTuple):
     Related values are columns of one table, because the compile time of a call grows with its number of arrays.
 
     selectors : int64[K + 1, 7]  by selector class; a range without a length ends where the next class's range starts
-        START, LISTED  its entries are entries[START : START + LISTED] and never move; the next START bounds the
-        capacity CELLS          its cells are cells[START : START + CELLS]
+        START, LISTED  its entries are entries[START : START + LISTED] and never move; capacity ends at the next START
+        CELLS          its cells are cells[START : START + CELLS]
         SCORES         score[SCORES + j * capacity + i] is the score of entry i for pod class j; -1 if infeasible
         CELL_COUNTS    cell_counts[CELL_COUNTS + W * cell + w] is the cell's value of read w, out of W reads
         READS          the start of its reads in `read`
@@ -42,10 +42,8 @@ class Marks(NamedTuple):
     score       : the same dtype as Forest.best
     cell_counts : int64[.]
     read        : int64[., 2]  the counter and layout of each fine-grained read
-    column      : int64[.]     by row of the inter-pod tables: its index among the class's reads, or -1 if it defines
-        groups
-    classes     : int64[C, 2]  CLASS: pod classes sorted by selector class; RANK of pod class c within its selector
-        class
+    column      : int64[.]     by inter-pod table row: its index among the class's reads, or -1 if it defines groups
+    classes     : int64[C, 2]  CLASS: pod classes sorted by selector class; RANK of class c within its selector class
     reader      : int64[., 2]  the selector class and layout of each fine-grained read, sorted by counter
     counters    : int64[T + 1, 4]  READERS, the start in `reader`; MIN_COUNT over the eligible domains; DOMAINS_AT_MIN;
                   TRACKED, 1 if a hard spread constraint needs the two previous columns

@@ -32,8 +32,7 @@ class Relations(NamedTuple):
     Columns of the tables that are keyed by selector class, where `layout` is the one at which the counter is read:
 
     HARD_SPREAD   : counter, layout, maxSkew minus the pod's own contribution, minDomains, number of eligible domains
-    SOFT_SPREAD   : counter, layout, layout for counting domains (-1: one per node), maxSkew - 1, layout of the nodes
-        that
+    SOFT_SPREAD   : counter, layout, layout for counting domains (-1: one per node), maxSkew - 1, layout of nodes that
                     are not ignored
     ANTI_AFFINITY : counter, layout
     AFFINITY      : counter, layout, 1 if the pod matches its own terms and may be the first of its group

@@ -241,8 +241,7 @@ def potential_nodes(request, checked, counted, allowed, allocatable, potential):
 
     request     : int64[R]
     checked     : bool[R]  the resources that the fit check covers
-    counted     : bool[R]  the resources for which too little allocatable is unresolvable; as in kube-scheduler, all but
-        pods
+    counted     : bool[R]  the resources that even an empty node can lack; as in kube-scheduler, all except pods
     allowed     : bool[N]  the result of the static filters
     allocatable : int64[R, N]
     """
@@ -275,8 +274,7 @@ def find_victims(request, priority, checked, limit, draw, known, nodes, guests, 
 
     request : int64[R]
     checked : bool[R]  the resources that the fit check covers
-    limit   : (percent, number)  the search stops at max(percent of the potential nodes, number) candidates, provided
-        that
+    limit   : (percent, number)  the search stops at max(percent of the potential nodes, number) candidates, if
               one of them violates no budget
     draw    : in [0, 1); selects the first node to try, and breaks ties
 

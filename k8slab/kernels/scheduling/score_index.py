@@ -29,8 +29,7 @@ class Board(NamedTuple):
     """The max-tree, and the inputs from which its leaves are computed.
 
     encoded     : int32[S, ., 64]  the leaf rows, 0 for unused ones, followed by each level of inner rows
-    ties        : int32[S, ., 64]  by inner row: the number of nodes with its maximum; int32[S, 0, 64] unless ties are
-        random
+    ties        : int32[S, ., 64]  by inner row: the number of nodes with its maximum; no rows unless ties are random
     levels      : int64[L + 1]     the first row of each level, a multiple of eight; the top level has several rows
     allocatable, requested : float64[N, R]
     nonzero     : float64[N, R]    NonZeroRequested, for the allocation score; float64[0, R] if it equals `requested`

@@ -426,8 +426,7 @@ def place_by_tree(at, stop, pod_class, classes, tree, leaves, blocks, scoring, p
                  below `stop` if a pod in `stops` is unschedulable
     pod_class  : int32[P]
     blocks     : Blocks, or None if every class has a column
-    scoring, fused : exactly one is None; blocks require `fused`. Numba does not compile the branches for a None
-        argument
+    scoring, fused : exactly one is None, so Numba does not compile its branches; blocks require `fused`
     departures : (count: int64[P], order: int64[.])  the pods order[: count[p]] depart before pod p arrives; both are
                  empty if no pod departs
     tie_break  : (random: bool, seed: uint64, pod_row: int64[P])

@@ -50,8 +50,7 @@ Key = tuple[int, ...]
 
 @dataclass(eq=False)
 class _Table:
-    """A filled score index with spare capacity, and the data that it was built from. Removed nodes stay until a
-    rebuild.
+    """A filled score index with spare capacity, and its inputs. Removed nodes stay in it until a rebuild.
 
     K pod classes share C index columns.
 

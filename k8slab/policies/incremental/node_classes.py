@@ -42,8 +42,8 @@ def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints
     Returns three arrays:
 
     bool[N, n]   whether the node passes the static filters
-    int64[N, n]  the weighted normalized scores, relative to a node without taints or matching preferences; can be
-    negative bool[n]      whether the pod's scores cannot be normalized node by node; its scores are then 0
+    int64[N, n]  the weighted normalized scores, relative to a node without taints or preferences; can be negative
+    bool[n]      whether the pod's scores cannot be normalized node by node; its scores are then 0
     """
     allowed = np.zeros((len(snapshot.nodes), len(pods)), dtype=np.bool_)
     liked, compares = np.zeros(allowed.shape, dtype=np.int64), np.zeros(len(pods), dtype=np.bool_)
