@@ -1,4 +1,4 @@
-"""Policies by name: `policy("best-fit")` gives one, `policy_names()` lists them."""
+"""Scheduling policies. `policy("best-fit")` returns a built-in policy, and `policy_names()` lists them."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ __getattr__ = lazy_getattr(__name__)
 _FIT: Final = plugins.NodeResourcesFit()
 _SPREAD: Final = plugins.PodTopologySpread()
 _NEAR: Final = plugins.InterPodAffinity()
-# kube-scheduler's, in its order.
+# kube-scheduler's default filters, in its order.
 FILTERS: Final = (
     plugins.NodeUnschedulable(),
     plugins.NodeName(),
@@ -116,7 +116,7 @@ _SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
 
 
 def _gpu(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Policy]:
-    """A policy of the FGD study: GPU devices told apart, and one of its scores or none."""
+    """Return a factory for a policy of the FGD study, which tracks GPU devices and has at most one score."""
 
     def make(
         typical: Any = None, largest_cpu_milli: int | None = None, largest_gpus: int | None = None
@@ -135,8 +135,8 @@ def _gpu(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Po
     return make
 
 
-# Of the study "Beware of Fragmentation". Of clusters without GPUs they say nothing, and so they aren't among the
-# names that stand for all policies.
+# From the study "Beware of Fragmentation". These policies are meaningless on clusters without GPUs, so `policy_names`
+# omits them.
 _GPU_SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
     "fgd": _gpu("fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()),
     "fgd-best-fit": _gpu(
@@ -156,27 +156,57 @@ _GPU_SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
 
 
 def policy_names() -> tuple[str, ...]:
-    """The names of the shipped policies for any cluster; `gpu_policy_names` has those for GPUs."""
+    """Return the names of the built-in policies that apply to any cluster.
+
+    Returns
+    -------
+    tuple of str
+        Names for `policy`. `gpu_policy_names` lists the policies for GPU clusters.
+    """
     return tuple(_SHIPPED)
 
 
 def gpu_policy_names() -> tuple[str, ...]:
-    """The names of the shipped policies that tell GPU devices apart."""
+    """Return the names of the built-in GPU sharing policies.
+
+    Returns
+    -------
+    tuple of str
+        Names for `policy`.
+    """
     return tuple(_GPU_SHIPPED)
 
 
 def policy(name: str, **arguments: Any) -> Policy:
-    """A shipped policy by its name.
+    """Return a built-in policy by name.
 
-    arguments : `resources={"cpu": 1, "nvidia.com/gpu": 5}` weighs the resources of its
-    scores; `shape=[(0, 0), (100, 10)]` is requested-to-capacity's line. Of the GPU policies: `typical`,
-    a Workload or rows (mCPU, milli of each GPU, GPUs, models, pods), are the pods to keep GPUs of use
-    for, else those to schedule; `largest_cpu_milli` and `largest_gpus` are what scores are in parts of, else
-    the cluster's largest node.
+    Parameters
+    ----------
+    name : str
+        A name from `policy_names()` or `gpu_policy_names()`.
+    **arguments
+        Options of the policy:
 
-    Raises UnknownName for a name that no policy has, with the nearest; InputError for
-    an argument that it doesn't take.
+        - ``resources``: the weight of each resource in the scores, such as ``{"cpu": 1, "nvidia.com/gpu": 5}``.
+        - ``shape``: the (utilization, score) points of "requested-to-capacity", such as ``[(0, 0), (100, 10)]``.
+        - ``typical``, for GPU policies: the target workload against which fragmentation is measured, as a Workload or
+          as rows of (mCPU, milli per GPU, GPUs, models, pods). By default the pods to schedule.
+        - ``largest_cpu_milli`` and ``largest_gpus``, for GPU policies: the node size by which scores are normalized. By
+          default that of the cluster's largest node.
 
+    Returns
+    -------
+    Policy
+
+    Raises
+    ------
+    UnknownName
+        If no policy has this name. The message suggests the closest name.
+    InputError
+        If the policy does not accept one of the arguments.
+
+    Examples
+    --------
     >>> policy("best-fit").scores
     ((BestFit(resources=None), 1),)
     """
@@ -192,7 +222,19 @@ def policy(name: str, **arguments: Any) -> Policy:
 
 
 def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
-    """Whether a text names a configuration file, relative to `folder`, instead of a built-in policy."""
+    """Return whether a string names a configuration file instead of a built-in policy.
+
+    Parameters
+    ----------
+    text : str
+        A policy name or a path.
+    folder : pathlib.Path, optional
+        The directory that a relative path starts from. By default the working directory.
+
+    Returns
+    -------
+    bool
+    """
     if text in _SHIPPED or text in _GPU_SHIPPED:
         return False
     suffixes = (".yaml", ".yml", ".json", ".gz")
@@ -200,9 +242,24 @@ def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
 
 
 def as_policy(given: str | PathLike[str] | Policy) -> Policy:
-    """A policy from itself, a name, or the file of a KubeSchedulerConfiguration. Raises UnknownName or InputError.
+    """Convert a name or a configuration file to a policy.
 
-    One of a file is called as the file: schedulerName is the same in most of them, and they are to be told apart.
+    Parameters
+    ----------
+    given : str, path or Policy
+        A built-in policy's name, the path of a KubeSchedulerConfiguration, or a policy, which is returned unchanged.
+
+    Returns
+    -------
+    Policy
+        A policy from a file is named after the file, because most files use the same schedulerName.
+
+    Raises
+    ------
+    UnknownName
+        If the name, or a name in the file, is unknown.
+    InputError
+        If the file is invalid, or `given` has another type.
     """
     if isinstance(given, Policy):
         return given
@@ -212,4 +269,4 @@ def as_policy(given: str | PathLike[str] | Policy) -> Policy:
         return policy_from_configuration(FilePath(given), name=FilePath(given).stem, route=True)
     if isinstance(given, str):
         return policy(given)
-    raise InputError(f"policy={given!r} is neither a name nor a k8slab.Policy")
+    raise InputError(f"policy={given!r} is invalid; expected a policy name, a path or a k8slab.Policy")

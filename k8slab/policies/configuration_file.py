@@ -32,7 +32,7 @@ def read_configuration(source: Source) -> Mapping[str, Any]:
     if len(documents) == 1 and not _kind(documents[0]):
         return mapping_of(documents[0], origin)
     kinds = ", ".join(sorted({_kind(document) or "a document without a kind" for document in documents}))
-    raise InputError(f"{origin}: found {kinds or 'no document'}; wanted {KIND}, or a ConfigMap that contains one")
+    raise InputError(f"{origin}: found {kinds or 'no document'}; expected {KIND}, or a ConfigMap that contains one")
 
 
 def _documents(source: Source) -> tuple[str, list[Any]]:
@@ -40,7 +40,7 @@ def _documents(source: Source) -> tuple[str, list[Any]]:
     if isinstance(source, Mapping):
         return origin, [source]
     if not isinstance(source, str | PathLike):
-        refuse(origin, source, "a path, a text or an object")
+        refuse(origin, source, "a path, a string or an object")
     if isinstance(source, str) and ("\n" in source or source.lstrip().startswith("{")):
         return origin, parse_documents(source, origin)
     origin = source_name(source)

@@ -21,17 +21,17 @@ if TYPE_CHECKING:
     from k8slab.policies.snapshot import Crowd, Snapshot
 
 _RULES: Final = {"fullest": kernels.BEST_FIT, "fragmented": kernels.FGD, "random": kernels.RANDOM}
-# Draws of a device are others than those of a node, which the same seed and pod decide.
+# A salt that makes the random choice of a device independent of the choice of a node for the same seed and pod.
 _DEVICE_DRAWS: Final = 0x6465766963650000
 
 
 class DeviceTable(GpuAllocation):
-    """The devices of a snapshot's nodes, kept up to date as pods come and go.
+    """The GPU devices of a snapshot's nodes, with the tables that the FGD kernels need.
 
-    nodes   : what is free; cpu too, as fragmentation counts it. Memory is the snapshot's.
-    shapes, shape_names : the distinct requests of all pods there
-    typical : the shapes that make up 95 % of the pods to schedule, or of those that the policy was given
-    largest : what scores are in parts of: the cluster's largest node, or what the policy was given
+    nodes   : free GPU and free CPU, on which fragmentation also depends. The snapshot tracks memory.
+    shapes, shape_names : the distinct requests of all pending, bound and nominated pods
+    typical : the most frequent shapes, covering 95 % of the pods to schedule or of the policy's target workload
+    largest : the node size that normalizes scores: the cluster's largest node, or the policy's setting
     """
 
     def __init__(self, snapshot: Snapshot, plugin: GpuDevices) -> None:
@@ -47,7 +47,7 @@ class DeviceTable(GpuAllocation):
             shapes, rows = distinct_shapes(crowd.pods)
             self._shape_of[crowd] = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)[rows]
         models = self._models()
-        known = (*models.values, "")  # a node without the label has a model of no name
+        known = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
         self.shapes = shapes_of(self.shape_names, known)
         given = plugin.typical and [((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical]
@@ -55,7 +55,7 @@ class DeviceTable(GpuAllocation):
         self.typical = typical_of(most_frequent(counts), sum(pods for _, pods in counts), known)
         self._rule = _RULES[plugin.choice]
         if self._rule == kernels.FGD and not self.typical.total:
-            self._rule = kernels.BEST_FIT  # without pods to come there is nobody to be fragmented for
+            self._rule = kernels.BEST_FIT  # fragmentation is undefined without a target workload
         self.nodes = self._idle_nodes(models)
         self.largest = self._largest(plugin)
         self.nodes.cpu[:] = columns.allocatable[self._cpu] - columns.requested[self._cpu]
@@ -68,7 +68,7 @@ class DeviceTable(GpuAllocation):
         return tuple("" if name == GPU_MEMORY else name for name in super()._resource_names())
 
     def _models(self) -> Codes[str]:
-        """The nodes' GPU models, by the first of the labels that each has."""
+        """Return each node's GPU model, from the first model label that it has."""
         columns = (self._snapshot.domains(label).to_array() for label in MODEL_LABELS)
         return Codes.of(next((name for name in names if name), None) for names in zip(*columns, strict=True))
 
@@ -78,7 +78,7 @@ class DeviceTable(GpuAllocation):
         most = int(devices.max(initial=1))
         if most > MOST_DEVICES:
             name = columns.names[int(np.argmax(devices))]
-            raise InputError(f"node {name!r} has {most:,} GPUs; wanted {MOST_DEVICES} or less")
+            raise InputError(f"node {name!r} has {most:,} GPUs; expected at most {MOST_DEVICES}")
         model = np.where(models.codes < 0, len(models.values), models.codes).astype(np.int64)
         cpu, memory = (np.zeros(len(columns), dtype=np.int64) for _ in range(2))
         return kernels.idle_nodes(cpu, memory, devices, model, max(most, 1))
@@ -88,12 +88,12 @@ class DeviceTable(GpuAllocation):
         found = []
         for amounts, given, what in (
             (columns.allocatable[self._cpu], plugin.largest_cpu_milli, "mCPU"),
-            (self.nodes.devices * WHOLE, plugin.largest_gpus and plugin.largest_gpus * WHOLE, "milli of GPUs"),
+            (self.nodes.devices * WHOLE, plugin.largest_gpus and plugin.largest_gpus * WHOLE, "milli-GPU"),
         ):
             most = int(amounts.max(initial=1))
             if given is not None and given < most:
                 name = columns.names[int(np.argmax(amounts))]
-                raise InputError(f"node {name!r} has {most:,} {what}; the largest node was said to have {given:,}")
+                raise InputError(f"node {name!r} has {most:,} {what}; the policy's largest node has only {given:,}")
             found.append(max(most, 1) if given is None else given)
         return Largest(*found)
 
@@ -123,12 +123,12 @@ class DeviceTable(GpuAllocation):
 
     @property
     def incoming_shapes(self) -> Ints:
-        """int64[P]: the shapes of the pods to schedule."""
+        """int64[P]: the shape index of each pod to schedule."""
         return self._shape_of[self._snapshot.incoming]
 
     @property
     def asked_milli(self) -> Ints:
-        """int64[P]: milli of GPUs that the pods to schedule ask."""
+        """int64[P]: the milli-GPU request of each pod to schedule."""
         return self.incoming.want
 
     def scores(self, pod: int, policy: int) -> Ints:
@@ -141,7 +141,7 @@ class DeviceTable(GpuAllocation):
         return score
 
     def move(self, crowd: Crowd, pod: int, node_row: int, by: int) -> None:
-        """Add a pod to a node (by=1) or remove it (by=-1), after the snapshot has updated its amounts."""
+        """Add a pod to a node (sign=1) or remove it (sign=-1), after the snapshot has updated its amounts."""
         super().move(crowd, pod, node_row, by)
         nodes, columns, s = self.nodes, self._snapshot.nodes, int(self._shape_of[crowd][pod])
         if self.shapes.devices[s]:

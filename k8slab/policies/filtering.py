@@ -1,4 +1,4 @@
-"""Which nodes may have a pod: all filters in their order, nominated pods counted as kube-scheduler counts them."""
+"""The filter phase: run all filters in order, and account for nominated pods as kube-scheduler does."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ Told = tuple[tuple[int, Refusal], ...]
 
 @dataclass(frozen=True, eq=False)
 class PreFilter:
-    """What was decided before any filter looked at a node.
+    """The result of the PreFilter phase, which restricts the nodes before any filter runs.
 
-    plugin  : who narrowed the nodes
-    names   : the names it left, known or not; () if it rejected the pod altogether
-    reason  : "" or why there can be no node at all
-    outside : bool[N]  the nodes that were never looked at
+    plugin  : the plugin that restricted the nodes
+    names   : the remaining node names, whether or not they exist; () if the pod was rejected outright
+    reason  : why no node can be feasible, or ""
+    outside : bool[N]  the excluded nodes
     """
 
     plugin: str
@@ -31,19 +31,19 @@ class PreFilter:
 
     @property
     def told(self) -> str:
-        """What the nodes outside are told."""
+        """The reason that is reported for the excluded nodes."""
         return self.reason or f"node(s) didn't satisfy plugin(s) [{self.plugin}]"
 
 
 @dataclass(frozen=True, eq=False)
 class Filtering:
-    """The verdict of all filters on all nodes.
+    """The result of all filters on all nodes.
 
-    prefilter  : what was decided before them, None if nothing was
-    refusals   : (index of the filter, Refusal) in the order in which they are told
-    refused_by : int8[N]  index of the first filter that refused, -1 where none did
-    code       : int8[N]  0 feasible, 1 Unschedulable, 2 UnschedulableAndUnresolvable
-    active     : indices of the filters that had something to check
+    prefilter   : the PreFilter result, or None if no plugin restricted the nodes
+    rejections  : (filter index, Refusal) pairs, in reporting order
+    rejected_by : int8[N]  index of the first filter that rejected each node, or -1
+    code        : int8[N]  0 feasible, 1 Unschedulable, 2 UnschedulableAndUnresolvable
+    active      : indices of the filters that did not skip the pod
     """
 
     prefilter: PreFilter | None
@@ -54,14 +54,14 @@ class Filtering:
 
     @property
     def feasible(self) -> Mask:
-        """bool[N]"""
+        """bool[N]: the nodes that passed every filter."""
         return np.asarray(self.code == 0)
 
     @classmethod
     def of(cls, filters: Sequence[Filter], decision: Decision) -> Filtering:
-        """Ask all filters about all nodes of the decision's snapshot."""
+        """Run all filters on all nodes of the decision's snapshot."""
         nodes = decision.nodes
-        # Asked once: what has nothing to check now can't be woken by nominated pods or by pods that leave.
+        # Evaluated once: adding nominated pods or removing victims does not reactivate a filter that skips the pod.
         active = tuple(i for i, item in enumerate(filters) if not asks(item, "skips", decision))
         prefilter = _narrowed(filters, decision)
         refusals = refused(filters, active, decision)
@@ -75,7 +75,7 @@ class Filtering:
 
 
 def fit_message(available: int, nodes: int, told: Iterable[str]) -> str:
-    """kube-scheduler's sentence about how many nodes would do, and what it tells of the others.
+    """Format kube-scheduler's message about how many nodes are feasible and why the others are not.
 
     >>> fit_message(0, 15, ["12 Too many pods", "3 Insufficient cpu"])
     '0/15 nodes are available: 12 Too many pods, 3 Insufficient cpu.'
@@ -85,12 +85,12 @@ def fit_message(available: int, nodes: int, told: Iterable[str]) -> str:
 
 
 def refused(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Told:
-    """What the filters say of the decision's nodes."""
+    """Return the rejections of the active filters for the decision's nodes."""
     return tuple((index, refusal) for index in active for refusal in filters[index].refuse(decision))
 
 
 def refused_one(filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int) -> Told:
-    """What the filters say of one node, with the pods nominated to it and then without; () if it will do."""
+    """Return one node's rejections, first with its nominated pods and then without; () if it is feasible."""
     others = decision.snapshot.nominated_to(node_row, decision.pod)
     with decision.snapshot.trial(node_row) as trial:
         for other in others:
@@ -100,7 +100,7 @@ def refused_one(filters: Sequence[Filter], active: Sequence[int], decision: Deci
 
 
 def _one(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Told:
-    decision = replace(decision)  # which remembers no sums of the node as it was before
+    decision = replace(decision)  # a copy drops the totals that were cached before the node changed
     for index in active:
         told = tuple((index, refusal) for refusal in filters[index].refuse(decision) if refusal.nodes[0])
         if told:
@@ -111,7 +111,7 @@ def _one(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -
 def _with_nominated(
     filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int, refusals: Told
 ) -> Told:
-    """The refusals with what one node is told when the pods nominated to it are there."""
+    """Return the rejections, with one node evaluated again with its nominated pods added."""
     told = refused_one(filters, active, decision.only(node_row), node_row)
     here = np.arange(len(decision.nodes)) == node_row
     elsewhere = tuple((index, replace(refusal, nodes=refusal.nodes & ~here)) for index, refusal in refusals)
@@ -124,7 +124,7 @@ def _is_final(refusal: Refusal) -> bool:
 
 
 def _first(refusals: Told, count: int) -> tuple[npt.NDArray[np.int8], npt.NDArray[np.int8]]:
-    """The first filter that refused each node, and the worst code it gave."""
+    """Return the first filter that rejected each node, and the most severe status code that it gave."""
     refused_by, code = np.full(count, -1, dtype=np.int8), np.zeros(count, dtype=np.int8)
     for index, refusal in refusals:
         mine = refusal.nodes & ((refused_by < 0) | (refused_by == index))

@@ -34,7 +34,7 @@ _COMPILED_PODS: Final = 512
 class PodDevices(NamedTuple):
     """The GPU requests and allocations of P pods.
 
-    want    : int64[P]     requested device units
+    request : int64[P]     requested device units
     node    : int64[P]     the node of the latest allocation, or -1
     amounts : int64[P, D]  units of each device
     slots   : int64[P, D]  MIG slots of each device, as bits
@@ -130,7 +130,7 @@ class GpuAllocation:
         return self._choose(self._snapshot.incoming, pod, node_row)[0]
 
     def compiled(self, want: npt.ArrayLike) -> Gpus:
-        """Return a copy of the state for a placement kernel whose classes request `want`."""
+        """Return a copy of the state for a placement kernel whose classes have these GPU requests."""
         from k8slab.kernels.scheduling.gpu_fit import Gpus
 
         limit = request_limits(self.free, self.size).astype(np.float64)
@@ -143,7 +143,7 @@ class GpuAllocation:
         return False
 
     def move(self, crowd: Crowd, pod: int, node_row: int, by: int) -> None:
-        """Add a pod to a node (by=1) or remove it (by=-1)."""
+        """Add a pod to a node (sign=1) or remove it (sign=-1)."""
         pods = self.pods[crowd]
         if not pods.want[pod]:
             return

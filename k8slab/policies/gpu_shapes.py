@@ -1,4 +1,4 @@
-"""What pods ask of GPUs, as kernels take it: shapes, and the typical pods that fragmentation is measured against."""
+"""GPU request shapes in the kernels' format, and the target workload against which fragmentation is measured."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from k8slab.policies.snapshot import numbered
 
 TYPICAL_PERCENT: Final = 95
 
-Shape = tuple[int, int, int, str]  # mCPU, milli of each device, devices, accepted models joined by |
-Counted = tuple[int, int, int, str, int]  # the same and how many pods have it
+Shape = tuple[int, int, int, str]  # mCPU, milli per device, devices, accepted models joined by |
+Counted = tuple[int, int, int, str, int]  # a shape and its number of pods
 
 
 def accepted(spec: str) -> list[str]:
-    """The models of a text such as "T4|P100"; none stand for any."""
+    """Split a list of models such as "T4|P100". An empty result means that any model is accepted."""
     return [model for model in spec.split("|") if model]
 
 
 def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
-    """The shape of a pod that asks so many mCPU and milli of GPUs: a share, or whole ones.
+    """Return the shape of a request for mCPU and milli-GPU, which is a share of one GPU or whole GPUs.
 
     >>> shape_of(4000, 460, "T4||P100"), shape_of(4000, 2000, None), shape_of(4000, 0, "T4")
     ((4000, 460, 1, 'T4|P100'), (4000, 1000, 2, ''), (4000, 0, 0, ''))
@@ -37,14 +37,14 @@ def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
 
 
 def shapes_of(shapes: Sequence[Shape], models: Sequence[str]) -> Shapes:
-    """Shapes as kernels take them."""
+    """Convert shapes to the kernels' arrays."""
     accepts = [[not spec or model in accepted(spec) for model in models] for *_, spec in shapes]
     cpu, milli, devices = (np.array([shape[part] for shape in shapes], dtype=np.int64) for part in range(3))
     return Shapes(cpu, milli, devices, np.array(accepts, dtype=np.bool_).reshape(len(shapes), len(models)))
 
 
 def most_frequent(counts: Iterable[tuple[Shape, int]]) -> list[tuple[Shape, int]]:
-    """The shapes that make up 95 % of the pods, most frequent first, each with its number of pods."""
+    """Return the most frequent shapes, with their pod counts, until they cover 95 % of the pods."""
     ranked = sorted(((count, shape) for shape, count in counts), reverse=True)
     pods = sum(count for count, _ in ranked)
     taken: list[tuple[Shape, int]] = []
@@ -56,16 +56,27 @@ def most_frequent(counts: Iterable[tuple[Shape, int]]) -> list[tuple[Shape, int]
 
 
 def counted(shapes: Sequence[Shape], pod_shape: Ints) -> list[tuple[Shape, int]]:
-    """Each shape that pods have, and how many have it. pod_shape : int64[P] rows of `shapes`"""
+    """Return each shape in use with its pod count. `pod_shape` is int64[P], indices into `shapes`."""
     return [(shapes[row], count) for row, count in Counter(pod_shape.tolist()).items()]
 
 
 def counted_shapes(typical: Any) -> tuple[Counted, ...]:
-    """The shapes of a workload's pods, or of rows (mCPU, milli of each GPU, GPUs, models joined by |, pods), counted.
+    """Count the pods of each GPU request shape.
 
-    typical : a Workload, or rows: tuples, or a frame as `analysis.fgd.gpu.gpu_failures` gives
+    Parameters
+    ----------
+    typical : Workload, iterable of tuple, or pandas.DataFrame
+        A workload, or rows in the format of the result, such as the frame from `analysis.fgd.gpu.gpu_failures`.
 
-    Raises InputError for what is neither, and for a row that no pod can be.
+    Returns
+    -------
+    tuple of tuple
+        Rows of (mCPU, milli per GPU, GPUs, accepted models joined by "|", pods).
+
+    Raises
+    ------
+    InputError
+        If `typical` has another type, or a row is not a valid request.
     """
     if hasattr(typical, "requests"):
         return tuple(sorted((*shape, count) for shape, count in Counter(pod_shapes(typical)).items()))
@@ -76,7 +87,7 @@ def counted_shapes(typical: Any) -> tuple[Counted, ...]:
         raise
     except (TypeError, ValueError, OverflowError) as error:
         raise InputError(
-            f"typical={typical!r}: wanted a Workload, or rows of mCPU, milli of each GPU, GPUs, models and pods"
+            f"typical={typical!r}: expected a Workload, or rows of (mCPU, milli per GPU, GPUs, models, pods)"
         ) from error
 
 
@@ -85,14 +96,15 @@ def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods:
     none, share = row[1] == row[2] == 0, 0 < row[1] < WHOLE and row[2] == 1
     if row[0] < 0 or row[4] < 1 or not (none or share or (row[1] == WHOLE and 0 < row[2] <= MOST_DEVICES)):
         raise InputError(
-            f"typical pods of {row[0]:,} mCPU, {row[1]:,} milli of each of {row[2]:,} GPUs, {row[4]:,} of them: wanted "
-            f"no GPU, a share of one (1 to {WHOLE - 1}) or up to {MOST_DEVICES} whole ones ({WHOLE}), of 1 pod or more"
+            f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {row[2]:,} GPUs and {row[4]:,} pods; "
+            f"expected at least 1 pod, with no GPU, a share of one GPU (1 to {WHOLE - 1} milli) or up to "
+            f"{MOST_DEVICES} whole GPUs ({WHOLE} milli each)"
         )
     return row
 
 
 def pod_shapes(pods: Any) -> list[Shape]:
-    """The shape of each of some pods. pods : PodColumns or a Workload. InputError for part of a second device."""
+    """Return each pod's shape, for PodColumns or a Workload. Raises InputError for requests like 1.5 GPUs."""
     shapes, rows = distinct_shapes(pods)
     return [shapes[row] for row in rows.tolist()]
 
@@ -105,7 +117,7 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     if odd.any():
         row = int(np.argmax(odd))
         raise InputError(
-            f"pod {pods.names[row]!r} requests {int(milli[row]):,} milli-GPU; wanted a share of one GPU, up to "
+            f"pod {pods.names[row]!r} requests {int(milli[row]):,} milli-GPU; expected a share of one GPU, up to "
             f"{WHOLE:,}, or whole GPUs"
         )
     specs, cpu = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods)), pods.requests[:, names.index(CPU)]
@@ -115,17 +127,17 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
 
 
 def typical_of(taken: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> Typical:
-    """Typical pods as kernels take them, with the tables of the exact form; see k8slab.kernels.scheduling.gpu.
+    """Build the target workload and its exact lookup tables; see k8slab.kernels.scheduling.gpu.
 
-    taken : shapes and how many pods have each
-    pods  : how many there are altogether, those of other shapes too
+    frequent : the selected shapes, with their pod counts
+    pods     : the total number of pods, including those of other shapes
     """
     shapes = shapes_of([shape for shape, _ in taken], models)
     number = np.array([count for _, count in taken], dtype=np.int64)
     total = int(number.sum())
     weight = number / pods if total == pods else (number / pods) / (total / pods)
     cpu_steps, milli_steps = np.unique(shapes.cpu), np.unique(shapes.milli[shapes.milli > 0])
-    # By step of CPU: which typical pods have enough. Step 0 is less than any asks.
+    # For each CPU step, the shapes whose request fits. Step 0 is below every request.
     enough_cpu = np.vstack([np.zeros(len(taken), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
     enough_milli = np.vstack([np.zeros(len(taken), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
     enough_devices = np.arange(MOST_DEVICES + 1)[:, None] >= shapes.devices
@@ -143,11 +155,11 @@ def typical_of(taken: Sequence[tuple[Shape, int]], pods: int, models: Sequence[s
 
 
 def _counted(accepts: Mask, enough_cpu: Mask, enough: Mask, number: Ints) -> Ints:
-    """int64[G, C, L]: the sum of `number` over shapes that accept, have enough CPU, and enough of the devices.
+    """Return int64[G, C, L]: the number of pods that fit, by GPU model, CPU step and device step.
 
     accepts : bool[T, G], enough_cpu : bool[C, T], enough : bool[L, T], number : int64[T]
     """
-    # einsum's result may lie in memory in any order, and a kernel is compiled anew for each.
+    # einsum may return any memory layout, and numba compiles a kernel separately for each layout.
     return np.ascontiguousarray(
         np.einsum("tg,ct,lt,t->gcl", accepts, enough_cpu, enough, number, dtype=np.int64, casting="unsafe")
     )

@@ -1,4 +1,4 @@
-"""What a policy's plug-ins wait for: which events let a pod try again that one of them refused."""
+"""The queueing hints of a policy: the events after which a pod that a plugin rejected is retried."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from k8slab.policies.policy import Policy
 
 
 def hints_of(policy: Policy, objects: Callable[[], ApiObjects]) -> Hints:
-    """kube-scheduler's hints, with what the policy requires of all pods.
+    """Return kube-scheduler's hints, adjusted for the policy's added affinity and default spread constraints.
 
-    objects : those of the cluster as they are now; by them pods are told apart that default constraints spread
+    `objects` returns the cluster's current API objects, from which the default constraints get their selectors.
     """
     # With several profiles no added affinity holds for all pods. Ignoring it only causes extra retries.
     shared = policy.filters if len(policy.profiles) == 1 else ()

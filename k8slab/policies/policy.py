@@ -1,4 +1,4 @@
-"""A policy: filters, weighted scores and a tie rule; how it judges one pod, and places many."""
+"""Policy: filters, weighted scores and a tie-breaking rule, with methods that evaluate one pod or place many."""
 
 from __future__ import annotations
 
@@ -39,12 +39,30 @@ if not TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False)
 class Policy:
-    """Filters, weighted scores and a tie rule, by the rules of kube-scheduler's framework.
+    """A scheduling policy, following the rules of the kube-scheduler framework.
 
-    A node is feasible if no filter refuses it; the feasible node of the highest
-    sum of weight * normalized score is chosen; among equals the lowest row, or one
-    drawn by the seed. A node that was promised to the pod goes before all others, if it is
-    feasible. Immutable: the with_... methods give a new policy.
+    A node is feasible if no filter rejects it. The policy chooses the feasible node with the highest sum of weight *
+    normalized score. A pod's nominated node takes precedence if it is feasible. Policies are immutable: methods such as
+    `with_score` return a new policy.
+
+    Parameters
+    ----------
+    name : str
+        The name that appears in frames and plots.
+    summary : str
+        A one-sentence description.
+    filters : tuple of Filter
+        The filter plugins, in the order in which they run.
+    scores : tuple of (Score, float)
+        The score plugins with their weights.
+    ties : {"lowest", "random"}, default "lowest"
+        How to choose among the best nodes: the lowest row, or a random one determined by the seed.
+    post_filter : DefaultPreemption, optional
+        The preemption plugin. By default the policy does not preempt.
+    sampling : Sampling, optional
+        Stops the search once enough feasible nodes are found; see `sampled`. By default all nodes are scored.
+    scheduler_name : str, default ""
+        The spec.schedulerName that selects this policy, if it is a profile of a configuration.
     """
 
     name: str
@@ -65,29 +83,89 @@ class Policy:
         return (self,)
 
     def profile_indices(self, pods: PodColumns) -> Ints:
-        """Return the index into `profiles` for each of `pods`."""
+        """Return the profile of each pod.
+
+        Parameters
+        ----------
+        pods : PodColumns
+            The pods.
+
+        Returns
+        -------
+        int64[P]
+            Indices into `profiles`.
+        """
         return np.zeros(len(pods), dtype=np.int64)
 
     def for_pod(self, pods: PodColumns, pod: int) -> Policy:
-        """Return the profile that places the pod at index `pod` of `pods`."""
+        """Return the profile that places one pod.
+
+        Parameters
+        ----------
+        pods : PodColumns
+            The pods.
+        pod : int
+            The pod's index in `pods`.
+
+        Returns
+        -------
+        Policy
+        """
         return self
 
     def for_pods(self, pods: PodColumns) -> Policy:
-        """Return the profile that places all of `pods`, or this policy if they use several."""
+        """Return the profile that places all of these pods.
+
+        Parameters
+        ----------
+        pods : PodColumns
+            The pods.
+
+        Returns
+        -------
+        Policy
+            Their common profile, or this policy if they use several.
+        """
         return self
 
     def map_profiles(self, change: Callable[[Policy], Policy]) -> Policy:
-        """Return this policy with the function `change` applied to each profile."""
+        """Return this policy with a function applied to each profile.
+
+        Parameters
+        ----------
+        change : callable
+            Takes a profile and returns its replacement.
+
+        Returns
+        -------
+        Policy
+        """
         return change(self)
 
     # -- variations ----------------------------------------------------------
 
     def with_score(self, plugin: Score | str, weight: float | None = None) -> Policy:
-        """This policy with one more score, or another in place of one of its name.
+        """Return a copy with an additional score plugin, which replaces any score of the same name.
 
-        plugin : a user's, which brings its own weight, or a shipped one by name, such as "BestFit"
+        Parameters
+        ----------
+        plugin : Score or str
+            A plugin from `score_plugin`, or the name of a built-in score such as "BestFit".
+        weight : float, optional
+            A non-negative weight. By default the weight passed to `score_plugin`, or 1 for other plugins.
 
-        Raises PluginError for what is no score, UnknownName for a name that no shipped one has.
+        Returns
+        -------
+        Policy
+
+        Raises
+        ------
+        PluginError
+            If `plugin` is not a score plugin.
+        UnknownName
+            If no built-in score has this name.
+        InputError
+            If the weight is invalid.
         """
         plugin = shipped_score(plugin) if isinstance(plugin, str) else plugin
         _check_plugin(plugin, "score", "raw")
@@ -97,12 +175,46 @@ class Policy:
         return self._varied(f"+{plugin.name}", scores=(*others, (plugin, weight)))
 
     def with_filter(self, plugin: UserFilter | Filter) -> Policy:
-        """This policy with one more filter, after the others. Raises PluginError for what is no filter."""
+        """Return a copy with an additional filter plugin, which runs last.
+
+        Parameters
+        ----------
+        plugin : Filter
+            A plugin from `filter_plugin`, or any object that implements `Filter`.
+
+        Returns
+        -------
+        Policy
+
+        Raises
+        ------
+        PluginError
+            If `plugin` is not a filter plugin.
+        """
         _check_plugin(plugin, "filter", "refuse")
         return self._varied(f"+{plugin.name}", filters=(*self.filters, plugin))
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
-        """This policy with another weight on one of its scores. Raises UnknownName."""
+        """Return a copy with a different weight for one score.
+
+        Parameters
+        ----------
+        plugin : str
+            The name of the score.
+        weight : float
+            The new, non-negative weight.
+
+        Returns
+        -------
+        Policy
+
+        Raises
+        ------
+        UnknownName
+            If the policy has no such score.
+        InputError
+            If the weight is invalid.
+        """
         names = tuple(score.name for score, _ in self.scores)
         if plugin not in names:
             raise UnknownName(f"score of {self.name}", plugin, names)
@@ -111,9 +223,24 @@ class Policy:
         return self._varied(f"({plugin}={weight:g})", scores=scores)
 
     def without(self, plugin: str) -> Policy:
-        """This policy without one of its plug-ins, be it filter, score or both. Raises UnknownName."""
+        """Return a copy without a plugin, both as a filter and as a score.
+
+        Parameters
+        ----------
+        plugin : str
+            A name from `plugin_names`.
+
+        Returns
+        -------
+        Policy
+
+        Raises
+        ------
+        UnknownName
+            If the policy has no such plugin.
+        """
         if plugin not in self.plugin_names:
-            raise UnknownName(f"plug-in of {self.name}", plugin, self.plugin_names)
+            raise UnknownName(f"plugin of {self.name}", plugin, self.plugin_names)
         return self._varied(
             f"-{plugin}",
             filters=tuple(item for item in self.filters if item.name != plugin),
@@ -121,23 +248,46 @@ class Policy:
         )
 
     def _varied(self, change: str, **fields: Any) -> Policy:
-        # The shipped summary is of the shipped policy; of a variation the name says all.
+        # The original summary does not describe the variant, whose name lists the changes.
         origin = self.summary if self.summary.startswith("A variation of ") else f"A variation of {self.name}."
         return replace(self, name=f"{self.name}{change}", summary=origin, **fields)
 
     def with_post_filter(self, plugin: DefaultPreemption | None) -> Policy:
-        """This policy with preemption for pods that no node could take, or with None without."""
+        """Return a copy with preemption enabled or disabled.
+
+        Parameters
+        ----------
+        plugin : DefaultPreemption or None
+            The preemption plugin, or None to disable preemption.
+
+        Returns
+        -------
+        Policy
+        """
         change = "-preemption" if plugin is None else "+preemption"
         return self if plugin == self.post_filter else self._varied(change, post_filter=plugin)
 
     def sampled(self, percentage: int = 0, *, at_least: int = 100) -> Policy:
-        """This policy as kube-scheduler runs it on large clusters: a search ends once enough nodes will do.
+        """Return a copy that stops searching once it has enough feasible nodes, as kube-scheduler does.
 
-        percentage : percentageOfNodesToScore, of all nodes; 0 for kube-scheduler's own formula, 100 for all nodes
-        at_least   : never fewer nodes; kube-scheduler's 100
+        Parameters
+        ----------
+        percentage : int, default 0
+            percentageOfNodesToScore, from 0 to 100. 0 selects kube-scheduler's adaptive formula.
+        at_least : int, default 100
+            The minimum number of feasible nodes to find. kube-scheduler uses 100.
 
-        Raises InputError for what is no percentage or number.
+        Returns
+        -------
+        Policy
 
+        Raises
+        ------
+        InputError
+            If an argument is not an integer, or is out of range.
+
+        Examples
+        --------
         >>> from k8slab.policies import policy
         >>> policy("kube-default").sampled(10).name
         'kube-default+sampled(10%)'
@@ -146,31 +296,62 @@ class Policy:
         return self._varied(f"+sampled({percentage}%)" if percentage else "+sampled", sampling=sampling)
 
     def with_ties(self, ties: Ties) -> Policy:
-        """This policy with ties to the "lowest" row or to a "random" one, drawn by the seed."""
+        """Return a copy with a different tie-breaking rule.
+
+        Parameters
+        ----------
+        ties : {"lowest", "random"}
+            Choose the lowest row, or a random node determined by the seed.
+
+        Returns
+        -------
+        Policy
+
+        Raises
+        ------
+        UnknownName
+            If the rule is unknown.
+        """
         return replace(self, ties=check_ties(ties))
 
     def renamed(self, name: str) -> Policy:
-        """This policy under another name, as it stands in frames and plots."""
+        """Return a copy with a different name.
+
+        Parameters
+        ----------
+        name : str
+            The name to show in frames and plots.
+
+        Returns
+        -------
+        Policy
+        """
         return replace(self, name=name)
 
     @property
     def plugin_names(self) -> tuple[str, ...]:
-        """The names of its filters and scores."""
+        """The names of the filter plugins, followed by those of the score plugins."""
         return (*(item.name for item in self.filters), *(score.name for score, _ in self.scores))
 
     @property
     def checks_fit(self) -> bool:
-        """Whether it keeps nodes within what they have."""
+        """Whether the policy has the NodeResourcesFit filter."""
         return any(isinstance(item, NodeResourcesFit) for item in self.filters)
 
     @property
     def may_overfill(self) -> bool:
-        """Whether it may give a node more than it has of something, which then has to be bound all the same."""
+        """Whether the policy can overcommit a resource, so that binding must skip the capacity check."""
         fits = [item for item in self.filters if isinstance(item, NodeResourcesFit)]
         return all(item.ignored or item.ignored_groups for item in fits)
 
     def arguments(self) -> dict[str, Any]:
-        """All that decides, as plain data, for manifests."""
+        """Return every setting that affects decisions, for manifests.
+
+        Returns
+        -------
+        dict
+            JSON-compatible data.
+        """
         return {
             "name": self.name,
             "filters": [_described(item) for item in self.filters],
@@ -202,40 +383,105 @@ class Policy:
         )
         return (
             f"<b>{escape(self.name)}</b>: {escape(self.summary)} Ties go to "
-            f"{'the lowest row' if self.ties == 'lowest' else 'one drawn by the seed'}."
-            f"<table><tr><th></th><th>plug-in</th><th>weight</th></tr>{cells}</table>"
+            f"{'the first node' if self.ties == 'lowest' else 'a random node, determined by the seed'}."
+            f"<table><tr><th></th><th>plugin</th><th>weight</th></tr>{cells}</table>"
         )
 
     def for_nodes(self, nodes: NodeColumns) -> Policy:
-        """This policy, without its sampling where so few nodes are there that all are looked at, begin where it may."""
+        """Return this policy, without sampling if the cluster is so small that every search covers all nodes.
+
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The cluster's nodes.
+
+        Returns
+        -------
+        Policy
+        """
         there = int(nodes.alive.sum())
         looks_at_all = self.sampling is not None and self.sampling.wanted(there) >= there
         return replace(self, sampling=None) if looks_at_all else self
 
-    # -- judging one pod -------------------------------------------------------
+    # -- evaluating one pod ----------------------------------------------------
 
     def evaluate(
         self, nodes: NodeColumns, pods: PodColumns, pod: int, *, seed: int = 0, ties: Ties | None = None
     ) -> Evaluation:
-        """Judge one pod against every node as the columns are, plug-in by plug-in, in numpy.
+        """Filter and score every node for one pod, using the NumPy implementation of each plugin.
 
-        pod : its index in `pods`. Raises PluginError where a user's plug-in misbehaves.
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The nodes, with the pods that run on them.
+        pods : PodColumns
+            The pods to schedule.
+        pod : int
+            The index in `pods` of the pod to evaluate.
+        seed : int, default 0
+            The seed for random tie-breaking.
+        ties : {"lowest", "random"}, optional
+            Overrides the policy's tie-breaking rule.
+
+        Returns
+        -------
+        Evaluation
+            The result of every plugin, and the chosen node.
+
+        Raises
+        ------
+        PluginError
+            If a user plugin fails or returns invalid values.
         """
         return self.judge(self.snapshot(nodes, pods), pod, seed=seed, ties=ties)
 
     def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> Snapshot:
-        """The cluster, with what this policy's plug-ins count in it, to judge these pods on."""
+        """Build the view of the cluster that `judge` and `preempt` work on.
+
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The nodes, with the pods that run on them.
+        pods : PodColumns
+            The pods to schedule.
+
+        Returns
+        -------
+        SchedulingSnapshot
+            The cluster, with the counters that this policy's plugins need.
+        """
         return Snapshot(nodes, pods, (*self.filters, *(score for score, _ in self.scores)))
 
     def judge(self, snapshot: Snapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
-        """Judge one of a snapshot's pods against every node as it is; see `evaluate`."""
+        """Evaluate one pod like `evaluate`, but on an existing snapshot.
+
+        Parameters
+        ----------
+        snapshot : SchedulingSnapshot
+            The result of `snapshot`.
+        pod : int
+            The pod's index in `snapshot.pods`.
+        seed : int, default 0
+            The seed for random tie-breaking.
+        ties : {"lowest", "random"}, optional
+            Overrides the policy's tie-breaking rule.
+
+        Returns
+        -------
+        Evaluation
+
+        Raises
+        ------
+        PluginError
+            If a user plugin fails or returns invalid values.
+        """
         decision = Decision.on(snapshot, pod)
         gate = SchedulingGates().holds(decision.spec)
         verdict = Filtering.of(self.filters, decision)
         code = np.where(verdict.code == SUCCESS, UNRESOLVABLE, verdict.code) if gate else verdict.code
         promised = snapshot.promised_to(pod)
         kept = promised >= 0 and bool(code[promised] == SUCCESS)
-        # The promised node is tried alone: no search begins, and better ones come after it.
+        # A feasible nominated node is used without a search, even if other nodes would score higher.
         found = (None, snapshot.search_start) if kept else self._look(snapshot, verdict, code == SUCCESS, bool(gate))
         looked_at, next_start = found
         feasible = (code == SUCCESS) if looked_at is None else (code == SUCCESS) & looked_at
@@ -273,24 +519,45 @@ class Policy:
         )
 
     def _look(self, snapshot: Snapshot, verdict: Filtering, feasible: Mask, gated: bool) -> tuple[Mask | None, int]:
-        """bool[N] the nodes that a search comes to, None for all; and where the next one starts."""
+        """Return the nodes that the search visits, bool[N] or None for all, and the start of the next search."""
         rejected = verdict.prefilter is not None and verdict.prefilter.reason
         if self.sampling is None or gated or rejected:
             return None, snapshot.search_start
         among = None if verdict.prefilter is None else ~verdict.prefilter.outside
         looked_at, next_start = self.sampling.look(snapshot.search_order, feasible, snapshot.search_start, among)
-        # A search that found nothing came to all of its nodes; those outside keep their reason.
+        # A failed search has visited all eligible nodes. Returning None keeps the reason of the excluded nodes.
         return (looked_at if feasible.any() else None), next_start
 
     def preempt(
         self, snapshot: Snapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None
     ) -> Preemption:
-        """Which pods would have to go, and where, for one that no node could take; changes nothing.
+        """Select a node and victims for an unschedulable pod, without changing anything.
 
-        judged : the evaluation that found no node. Raises InputError for a policy without a post_filter.
+        Parameters
+        ----------
+        snapshot : SchedulingSnapshot
+            The snapshot on which the pod was evaluated.
+        pod : int
+            The pod's index in `snapshot.pods`.
+        judged : Evaluation
+            The evaluation that found no feasible node.
+        seed : int, default 0
+            The seed for random tie-breaking.
+        ties : {"lowest", "random"}, optional
+            Overrides the policy's tie-breaking rule.
+
+        Returns
+        -------
+        Preemption
+            The nominated node and its victims, or the reason why there is none.
+
+        Raises
+        ------
+        InputError
+            If the policy has no `post_filter`.
         """
         if self.post_filter is None:
-            raise InputError(f"policy {self.name!r} preempts no pods: it has no post_filter")
+            raise InputError(f"policy {self.name!r} has no post_filter; call with_post_filter() to enable preemption")
         number = draw01(seed, int(snapshot.pods.rows[pod])) if (ties or self.ties) == "random" else 0.0
         return self.post_filter.preempt(self.filters, snapshot, pod, judged, lambda count: int(number * count))
 
@@ -301,7 +568,7 @@ class Policy:
         best = np.flatnonzero(feasible & (total == total[feasible].max()))
         return int(best[int(draw01(seed, pod_row) * len(best)) if ties == "random" else 0])
 
-    # -- placing many ------------------------------------------------------------
+    # -- placing many pods -------------------------------------------------------
 
     def place(
         self,
@@ -316,20 +583,45 @@ class Policy:
         search_start: int = 0,
         beside: int = 0,
     ) -> Decisions:
-        """Place the pods one after another, each as if it had come alone; changes no argument.
+        """Place pods one at a time, in order, without changing the arguments.
 
-        path     : "tree", "groups" and "scan" are compiled, "stepwise" is numpy; all decide alike.
-                   By default the fastest that can run this policy on these inputs.
-        progress : called now and then with the number of pods done
-        departures : int64[P]  how many of the pods have arrived when a pod leaves, -1 if it stays; none leaves
-                   before it comes
-        search_start : where the first search of a sampling policy begins: `next_start` of the last decisions
-        beside   : how many pods are placed in other runs of the same kind, for which kernels pay off as well
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The nodes, with the pods that run on them.
+        pods : PodColumns
+            The pods to place.
+        seed : int, default 0
+            The seed for random choices.
+        ties : {"lowest", "random"}, optional
+            Overrides the policy's tie-breaking rule.
+        path : {"tree", "groups", "scan", "stepwise"}, optional
+            The implementation. "stepwise" uses NumPy and the others are compiled; all make the same decisions. By
+            default the fastest one that supports this policy and these inputs.
+        progress : callable, optional
+            Called periodically with the number of pods processed.
+        departures : int64[P], optional
+            For each pod, the number of pods that have arrived when it leaves; -1 if it stays. A pod cannot leave before
+            it arrives. By default all pods stay.
+        search_start : int, default 0
+            Where the first search of a sampling policy begins: the `next_start` of the previous result.
+        beside : int, default 0
+            The number of pods in other, similar runs. They count toward the decision whether loading the compiled
+            kernels is worthwhile.
 
-        Raises InputError for a path that can't run this policy or a seed that is none,
-        PluginError where a user's plug-in misbehaves.
+        Returns
+        -------
+        Decisions
+            The node of each pod.
+
+        Raises
+        ------
+        InputError
+            If `path` does not support this policy, or the seed is invalid.
+        PluginError
+            If a user plugin fails or returns invalid values.
         """
-        assert nodes.schema == pods.schema, f"nodes count {nodes.schema.names}, pods {pods.schema.names}"
+        assert nodes.schema == pods.schema, f"nodes have resources {nodes.schema.names}, pods {pods.schema.names}"
         from k8slab.policies.engine.dispatch import place
 
         rule = self.ties if ties is None else check_ties(ties)
@@ -337,7 +629,7 @@ class Policy:
 
 
 def _described(plugin: Any) -> dict[str, Any]:
-    """A plug-in's name, what it was made with, and a hash of its code if it isn't k8slab's own."""
+    """Return a plugin's name and arguments, plus a hash of its code if it is not built in."""
     arguments = getattr(plugin, "arguments", dict)
     ours = type(plugin).__module__.startswith("k8slab.")
     return {"name": plugin.name, **arguments(), **({} if ours else {"code_sha256": code_hash(plugin)})}
@@ -345,4 +637,4 @@ def _described(plugin: Any) -> dict[str, Any]:
 
 def _check_plugin(plugin: object, kind: str, method: str) -> None:
     if not hasattr(plugin, "name") or not hasattr(plugin, method):
-        raise PluginError(f"{plugin!r} is no {kind}; make one with @k8slab.{kind}_plugin")
+        raise PluginError(f"{plugin!r} is not a {kind} plugin; create one with @k8slab.{kind}_plugin")

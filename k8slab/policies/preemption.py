@@ -1,8 +1,8 @@
-"""DefaultPreemption: which pods would have to go, and on which node, so that a more important one can run.
+"""DefaultPreemption: select a node and victims so that a higher-priority pod can run.
 
-After kube-scheduler 1.34: a dry run on every node where it may help removes all pods of
-lower priority, then takes back as many as it can, those protected by a disruption budget
-first; of the nodes that are left the one whose victims matter least is nominated.
+Follows kube-scheduler 1.34. On each node where preemption may help, a dry run removes all lower-priority pods and then
+reprieves as many as possible, starting with those whose eviction would violate a disruption budget. The candidate node
+with the lowest cost is nominated.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ if TYPE_CHECKING:
     from k8slab.policies.results import Evaluation
 
 _PREEMPTED: Final = LEAVING.index("preempted")
-# Where all victims' priorities are added up, so that each more victim counts.
+# Added to each victim's priority before summing, so that every additional victim increases the sum.
 _OFFSET: Final = 2**31
 
 
 @dataclass(frozen=True, eq=False)
 class Candidate:
-    """A node where a pod could run if others went.
+    """A node on which the pod fits after preemption.
 
-    victims    : those that would have to go, the most important first
-    violations : how many of them a disruption budget protects
+    victims    : the pods to evict, most important first
+    violations : the number of victims whose eviction violates a disruption budget
     """
 
     victims: tuple[Guest, ...]
     violations: int
 
     def costs(self) -> tuple[int, ...]:
-        """What a choice among candidates compares, in this order; less is better."""
+        """Return the criteria that rank candidates, in order of precedence. Lower is better."""
         first = self.victims[0].priority
         started = min(victim.started_ns for victim in self.victims if victim.priority == first)
         importance = sum(victim.priority + _OFFSET for victim in self.victims)
@@ -53,7 +53,7 @@ class Candidate:
 
 @dataclass(frozen=True, eq=False)
 class NoCandidate:
-    """Why a node is none, though preemption might have helped there."""
+    """The reason why the dry run failed on a node."""
 
     code: str
     plugin: str
@@ -62,16 +62,25 @@ class NoCandidate:
 
 @dataclass(frozen=True, eq=False)
 class Preemption:
-    """What preemption makes of a pod that no node could take.
+    """The result of preemption for an unschedulable pod.
 
-    code       : "Success" if a node is nominated, else "Unschedulable" or "Error"
-    message    : why none is; "" on success
-    candidates : by node row, in the order they were tried
-    refused    : by node row, where a dry run found no way
-    ties       : int rows of the candidates that are best by all criteria
-    node_row   : the one that is nominated, -1 for none
-    eligible   : False where the pod mustn't ask, or still waits for others to leave the node that it was promised;
-                 that promise stands, while one that was in vain is to be taken back
+    Parameters
+    ----------
+    code : str
+        "Success" if a node is nominated; otherwise "Unschedulable" or "Error".
+    message : str, default ""
+        Why no node is nominated.
+    candidates : dict of int to Candidate, optional
+        The candidates by node row, in the order in which they were tried.
+    refused : dict of int to NoCandidate, optional
+        The nodes on which the dry run failed, by row.
+    ties : tuple of int, default ()
+        The rows of the candidates with the lowest cost.
+    node_row : int, default -1
+        The nominated node, or -1.
+    eligible : bool, default True
+        False if the pod may not preempt, or victims on its nominated node are still terminating. An ineligible pod
+        keeps its nomination, whereas a failed attempt should clear it.
     """
 
     code: str
@@ -84,16 +93,28 @@ class Preemption:
 
     @property
     def victims(self) -> tuple[Guest, ...]:
-        """Those that have to go, the most important first."""
+        """The pods to evict from the nominated node, most important first."""
         return self.candidates[self.node_row].victims if self.candidates and self.node_row >= 0 else ()
 
 
 @dataclass(frozen=True)
 class DefaultPreemption:
-    """kube-scheduler's PostFilter, for any policy.
+    """kube-scheduler's preemption plugin (PostFilter), usable with any policy.
 
-    candidate_percent, candidates : a search may stop when it has found so many, at least one of them
-        without breaking a budget: the larger of this share of the nodes where it may help, and this number
+    The search may stop once it has enough candidates and at least one of them violates no disruption budget. The
+    required number is the larger of the two limits below.
+
+    Parameters
+    ----------
+    candidate_percent : int, default 10
+        minCandidateNodesPercentage: a percentage of the nodes on which preemption may help.
+    candidates : int, default 100
+        minCandidateNodesAbsolute: a number of nodes.
+
+    Raises
+    ------
+    InputError
+        If a limit is out of range, or both are 0.
     """
 
     candidate_percent: int = 10
@@ -105,12 +126,12 @@ class DefaultPreemption:
         for name, given in (("candidate_percent", self.candidate_percent), ("candidates", self.candidates)):
             check_integer(given, f"{self.name}: {name}")
         if not 0 <= self.candidate_percent <= 100:
-            raise InputError(f"{self.name}: candidate_percent is {self.candidate_percent!r}, wanted 0 to 100")
+            raise InputError(f"{self.name}: candidate_percent is {self.candidate_percent!r}; expected 0 to 100")
         if self.candidates < 0 or self.candidates == self.candidate_percent == 0:
-            raise InputError(f"{self.name}: candidates is {self.candidates!r}, wanted 1 or more")
+            raise InputError(f"{self.name}: candidates is {self.candidates!r}; expected 1 or more")
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the settings that differ from the defaults, for manifests."""
         given = {"candidate_percent": int(self.candidate_percent), "candidates": int(self.candidates)}
         defaults = {"candidate_percent": 10, "candidates": 100}
         return {key: value for key, value in given.items() if value != defaults[key]}
@@ -123,10 +144,24 @@ class DefaultPreemption:
         judged: Evaluation,
         draw: Callable[[int], int] = lambda count: 0,
     ) -> Preemption:
-        """Find the node where the least important pods would have to go.
+        """Find the node whose victims have the lowest cost, without changing anything.
 
-        judged : the evaluation that found no node
-        draw   : gives a number below a count: where the search begins, and which of equals is nominated
+        Parameters
+        ----------
+        filters : sequence of Filter
+            The policy's filters.
+        snapshot : SchedulingSnapshot
+            The snapshot on which the pod was evaluated.
+        pod : int
+            The pod's index in `snapshot.pods`.
+        judged : Evaluation
+            The evaluation that found no feasible node.
+        draw : callable, optional
+            Maps a count to an index below it. It picks the start of the search and breaks ties. By default always 0.
+
+        Returns
+        -------
+        Preemption
         """
         problem = _not_eligible(snapshot, pod, judged)
         if problem:
@@ -142,7 +177,7 @@ class DefaultPreemption:
                 refused[row] = outcome
                 continue
             if outcome.violations and len(found) >= enough:
-                continue  # as in kube-scheduler, whose list of these is full
+                continue  # as in kube-scheduler, whose list of violating candidates is full
             found[row] = outcome
             if len(found) >= enough and any(not candidate.violations for candidate in found.values()):
                 break
@@ -175,7 +210,7 @@ def _no_candidates(judged: Evaluation, refused: dict[int, NoCandidate]) -> str:
 
 
 class _DryRun:
-    """One node, as it would be without some of its pods."""
+    """Victim selection on one node."""
 
     def __init__(
         self, filters: Sequence[Filter], snapshot: Snapshot, pod: int, active: Sequence[int], node_row: int
@@ -188,7 +223,7 @@ class _DryRun:
         self._priority = int(snapshot.pods.priority[pod])
 
     def run(self) -> Candidate | NoCandidate:
-        """Remove all of lower priority; take back who may stay."""
+        """Remove all lower-priority pods, then reprieve those that can stay."""
         lower = [guest for guest in self._snapshot.guests(self._node_row) if guest.priority < self._priority]
         if not lower:
             return NoCandidate(STATUS[UNRESOLVABLE], "", ("No preemption victims found for incoming pod",))
@@ -209,7 +244,7 @@ class _DryRun:
         if not victims:
             name = self._snapshot.nodes.names[self._node_row]
             return NoCandidate("Error", "", (f'expected at least one victim pod on node "{name}"',))
-        # Of equals those that a budget protects come first: they were asked first.
+        # The sort is stable, so among equally important victims the budget-violating ones stay first.
         return Candidate(tuple(sorted(victims, key=_importance)), len(protected.intersection(victims)))
 
     def _refused(self) -> NoCandidate | None:
@@ -222,20 +257,20 @@ class _DryRun:
 
 
 def _importance(guest: Guest) -> tuple[int, int]:
-    """Sorts the most important first: the highest priority, then the longest running."""
+    """Return a sort key: highest priority first, then earliest start."""
     return -guest.priority, guest.started_ns
 
 
 def use_budgets(snapshot: Snapshot, guest: Guest) -> None:
-    """A pod goes for another: from now on all budgets that protect it allow one less."""
-    # They don't count on one that is being deleted, so nothing changes for them when it is gone.
+    """Deduct one allowed disruption from every budget that matches a victim."""
+    # Budgets do not count terminating pods, so evicting one changes nothing.
     if snapshot.allowed and not guest.leaving:
         for budget in _protecting(snapshot.allowed, guest):
             snapshot.allowed[budget] -= 1
 
 
 def _breaking(allowed: Mapping[DisruptionBudget, int], guests: Iterable[Guest]) -> set[Guest]:
-    """Those that find a budget used up, charged in this order; each charges all budgets that protect it."""
+    """Charge each pod, in order, to all matching budgets, and return the pods that exceed a budget."""
     left = dict(allowed)
     breaking = set()
     for guest in guests:
@@ -252,6 +287,6 @@ def _protecting(budgets: Iterable[DisruptionBudget], guest: Guest) -> Iterator[D
         return
     for budget in budgets:
         same = budget.namespace == guest.namespace and guest.bare_name not in budget.disrupted
-        # Unlike elsewhere an empty selector protects nobody.
+        # Unlike elsewhere, an empty selector matches no pods here.
         if same and budget.selector and selects(budget.selector, labels):
             yield budget

@@ -1,9 +1,8 @@
-"""Policies from a KubeSchedulerConfiguration: which plug-ins, with which weights and arguments.
+"""Build policies from a KubeSchedulerConfiguration: its plugins, weights and arguments.
 
-Plug-ins are merged and expanded as kube-scheduler does it: the default profile stands under
-multiPoint; what a profile enables or disables there changes it; what it enables or disables at
-an extension point has the last word at that point. A weight that is 0 or missing is 1, and so
-is that of a default plug-in which is enabled anew without one.
+Plugins are merged and expanded as in kube-scheduler. The default profile is defined under multiPoint, and a profile's
+multiPoint section modifies it. Settings at a specific extension point take precedence at that point. A weight of 0 or a
+missing weight means 1, even for a default plugin that is enabled again without a weight.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ Weighted: TypeAlias = dict[str, int]
 
 API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
 
-# Every plug-in of kube-scheduler v1.34 and the extension points it has, in the order of the default profile.
+# Every plugin of kube-scheduler v1.34 with its extension points, in the order of the default profile.
 EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
     "SchedulingGates": ("preEnqueue",),
     "PrioritySort": ("queueSort",),
@@ -66,11 +65,11 @@ EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
 }
 DEFAULT_WEIGHTS: Final = {"TaintToleration": 3, "NodeAffinity": 2, "PodTopologySpread": 2, "InterPodAffinity": 2}
 VOLUME_FILTERS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone", "DynamicResources")
-# Nothing here has volumes, claims, a binder or another order: these are known, and passed over.
+# k8slab does not model volumes, claims, binders or other queue orders. These plugins are accepted and ignored.
 PASSED_OVER: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
-# Of these the ones that score where there are volumes, with their weight in the default profile.
+# The ignored plugins that would score pods with volumes, with their weights in the default profile.
 VOLUME_SCORES: Final = {"VolumeBinding": 1}
-# Who does without preparation, by the point that it is for: they make up for it there.
+# By extension point, the plugins that also work when their preFilter or preScore is disabled.
 _UNPREPARED: Final = {
     "filter": ("NodeAffinity", "VolumeZone"),
     "score": ("NodeAffinity", "NodeResourcesFit", "NodeResourcesBalancedAllocation"),
@@ -114,15 +113,30 @@ def policy_from_configuration(
         `profile` then places the pods that select none; by default it is "default-scheduler"
         if there is one. A path that is passed as a policy is always read this way.
 
+    Returns
+    -------
+    Policy
+
+    Raises
+    ------
+    UnknownName
+        If a profile, plugin, field or argument is unknown.
+    InputError
+        If kube-scheduler would reject the configuration. The message gives the path in the document.
+
+    Warns
+    -----
+    UserWarning
+        If the configuration has extenders, which are never called, or disables SchedulingGates, which always applies.
+
     Notes
     -----
-    A percentageOfNodesToScore of 1 to 99 is heeded, see `Policy.sampled`. Left out, or 0, it leaves every node
-    to be looked at: kube-scheduler's own formula is `policy.sampled()`. Plug-ins that need volumes, claims or a
-    binder are passed over. A UserWarning says so if the configuration has extenders or switches SchedulingGates
-    off: here nobody else is asked, and gates hold.
-    Raises UnknownName for a profile, plug-in, field or argument that there isn't, and
-    InputError, with the path in the document, for what kube-scheduler would refuse.
+    A percentageOfNodesToScore from 1 to 99 is applied; see `Policy.sampled`. If it is 0 or missing, all nodes are
+    scored. Call `policy.sampled()` for kube-scheduler's adaptive formula. Plugins that need volumes, claims or a
+    binder are ignored.
 
+    Examples
+    --------
     >>> packing = {"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": "MostAllocated"}}}
     >>> policy_from_configuration({"profiles": [{"pluginConfig": [packing]}]}).name
     'default-scheduler'
@@ -136,7 +150,7 @@ def policy_from_configuration(
     if profile not in profiles:
         raise UnknownName("profile", profile, profiles)
     if document.get("extenders"):
-        warnings.warn("extenders are not asked: the policy decides without them", stacklevel=2)
+        warnings.warn("extenders are not supported and are ignored", stacklevel=2)
     if not route:
         return _policy(document, *profiles[profile], name)
     routes = []
@@ -146,7 +160,7 @@ def policy_from_configuration(
         except UnknownName as error:
             if key == profile:
                 raise
-            # An extra profile with out-of-tree plug-ins must not make the other profiles unusable.
+            # An extra profile with out-of-tree plugins must not make the other profiles unusable.
             emit_warnings([Notice("skipped-profile", f"Profile {key!r} is skipped: {error}")])
     return RoutedPolicy.of(routes)
 
@@ -155,7 +169,7 @@ def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Po
     percentage = _percentage(document, chosen, path)
     enabled = _Enabled.of(chosen.get("plugins"), f"{path}.plugins")
     if "SchedulingGates" not in enabled.at("preEnqueue"):
-        warnings.warn("SchedulingGates is off: pods with gates wait all the same", stacklevel=3)
+        warnings.warn("disabling SchedulingGates has no effect: gated pods still stay pending", stacklevel=3)
     made = _configured(chosen.get("pluginConfig"), f"{path}.pluginConfig")
     known_as = str(chosen.get("schedulerName") or DEFAULT_NAME)
     return Policy(
@@ -173,38 +187,38 @@ def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Po
 
 
 def _check_header(found: Object, kind: str, path: str) -> None:
-    """apiVersion and kind may be missing, but not be others."""
+    """Check apiVersion and kind, which may be omitted."""
     for key, wanted in (("apiVersion", API_VERSION), ("kind", kind)):
         if found.get(key) not in (None, wanted):
             refuse(_in(path, key), found[key], wanted)
 
 
 def _profiles(document: Object) -> dict[str, tuple[Object, str]]:
-    """Each profile and its path, by name. Without any there is one, which is kube-scheduler's default."""
+    """Return each profile and its path, by name. A document without profiles has the default profile."""
     found = [(item, path) for path, item in objects_of(document.get("profiles"), "profiles")] or [({}, "profiles[0]")]
     by_name: dict[str, tuple[Object, str]] = {}
     for item, path in found:
         known_only(item, path, _PROFILE_FIELDS)
         name = text_of(item.get("schedulerName") or DEFAULT_NAME, f"{path}.schedulerName")
         if name in by_name:
-            refuse(f"{path}.schedulerName", name, "a name of its own for each profile")
+            refuse(f"{path}.schedulerName", name, "a unique name for each profile")
         by_name[name] = (item, path)
     return by_name
 
 
 def _percentage(document: Object, chosen: Object, path: str) -> int:
-    """percentageOfNodesToScore, the profile's own if it has one."""
+    """Return percentageOfNodesToScore. The profile's value overrides the global one."""
     key = "percentageOfNodesToScore"
     holder, where = (chosen, _in(path, key)) if chosen.get(key) is not None else (document, key)
     return whole_of(holder.get(key) or 0, where, 0, 100)
 
 
-# -- which plug-ins, where -----------------------------------------------------
+# -- plugins by extension point ------------------------------------------------
 
 
 @dataclass(frozen=True)
 class _Set:
-    """What a profile enables, by name with its weight, and disables at one point."""
+    """The plugins that a profile enables, with their weights, and disables at one extension point."""
 
     enabled: Weighted
     disabled: frozenset[str]
@@ -218,7 +232,7 @@ class _Set:
             known_only(item, where, ("name", "weight"))
             name = _plugin_name(item, where)
             if name in enabled:
-                refuse(f"{where}.name", name, "each plug-in once")
+                refuse(f"{where}.name", name, "each plugin at most once")
             enabled[name] = whole_of(item.get("weight") or 0, f"{where}.weight", 0, _MOST) or 1
         disabled = []
         for where, item in objects_of(content.get("disabled"), f"{path}.disabled"):
@@ -233,20 +247,20 @@ class _Set:
 def _warn_unknown_disabled(name: str, path: str) -> None:
     near = difflib.get_close_matches(name, EXTENSION_POINTS, n=1, cutoff=0.85)
     guess = f" Did you mean {near[0]!r}?" if near else ""
-    message = f"{path}: unknown plug-in {name!r} is ignored, as in kube-scheduler.{guess}"
+    message = f"{path}: unknown plugin {name!r} is ignored, as in kube-scheduler.{guess}"
     emit_warnings([Notice("unknown-plugin", message)])
 
 
 def _plugin_name(item: Object, path: str) -> str:
     name = text_of(item.get("name"), f"{path}.name")
     if name not in EXTENSION_POINTS:
-        raise UnknownName("plug-in", name, EXTENSION_POINTS, f"It stands in {path}.name.")
+        raise UnknownName("plugin", name, EXTENSION_POINTS, f"Check {path}.name.")
     return name
 
 
 @dataclass(frozen=True)
 class _Enabled:
-    """All that a profile says about plug-ins. everywhere : multiPoint, the default profile changed by it."""
+    """A profile's plugin settings. `multi_point` is the default profile merged with its multiPoint section."""
 
     sets: Mapping[str, _Set]
     everywhere: Weighted
@@ -259,42 +273,42 @@ class _Enabled:
         for point in _POINTS[:-1]:
             for name in sets[point].enabled:
                 if point not in EXTENSION_POINTS[name]:
-                    refuse(f"{path}.{point}.enabled", name, f"a plug-in that has {point}")
+                    refuse(f"{path}.{point}.enabled", name, f"a plugin that implements {point}")
         enabled = cls(sets, _merged(sets["multiPoint"]))
         enabled._check_prepared(path)
         return enabled
 
     def at(self, point: str) -> list[str]:
-        """The plug-ins of an extension point, in the order that they are asked."""
+        """Return the plugins of an extension point, in the order in which they run."""
         here = self.sets[point]
         if "*" in here.disabled:
             return list(here.enabled)
         everywhere = [
             name for name in self.everywhere if point in EXTENSION_POINTS[name] and name not in here.disabled
         ]
-        # Who is named here and everywhere goes first, in this point's order; who is named here alone goes last.
+        # Plugins listed both here and in multiPoint run first, in this point's order. Those listed only here run last.
         overriding = [name for name in here.enabled if name in everywhere]
         rest = [name for name in everywhere if name not in here.enabled]
         return [*overriding, *rest, *(name for name in here.enabled if name not in everywhere)]
 
     def weight(self, plugin: str) -> int:
-        """A score's weight: the point's own, else that of multiPoint."""
+        """Return a score's weight: from the score extension point if set there, otherwise from multiPoint."""
         return self.sets["score"].enabled.get(plugin) or self.everywhere[plugin]
 
     def _check_prepared(self, path: str) -> None:
-        """Most of kube-scheduler's plug-ins fail in a point whose preparation is switched off."""
+        """Reject a plugin whose filter or score is enabled without its required preFilter or preScore."""
         for before, after in (("preFilter", "filter"), ("preScore", "score")):
             prepared = self.at(before)
             for name in self.at(after):
                 if before in EXTENSION_POINTS[name] and name not in (*prepared, *_UNPREPARED[after]):
                     raise InputError(
-                        f"{path}: {name} is off at {before} and on at {after}, which needs it; "
+                        f"{path}: {name} is disabled at {before} but enabled at {after}, which needs it; "
                         f"disable it at {after} too, or enable it at both"
                     )
 
 
 def _merged(custom: _Set) -> Weighted:
-    """The default profile changed by what multiPoint says: in place where it names a default plug-in anew."""
+    """Merge multiPoint into the default profile. A default plugin that is listed again keeps its position."""
     merged: Weighted = {}
     for name in EXTENSION_POINTS if "*" not in custom.disabled else ():
         if name not in custom.disabled:
@@ -306,13 +320,13 @@ def _merged(custom: _Set) -> Weighted:
 
 
 def _configured(found: object, path: str) -> dict[str, Any]:
-    """Every plug-in that decides something here, with its arguments."""
+    """Instantiate every modeled plugin with its configured arguments."""
     arguments: dict[str, dict[str, Any]] = {}
     for where, item in objects_of(found, path):
         known_only(item, where, ("name", "args"))
         name = _plugin_name(item, where)
         if name in arguments:
-            refuse(f"{where}.name", name, "each plug-in once")
+            refuse(f"{where}.name", name, "each plugin at most once")
         arguments[name] = _arguments(name, item.get("args"), f"{where}.args")
     made: dict[str, Callable[..., Any]] = {
         "NodeUnschedulable": plugins.NodeUnschedulable,
@@ -331,7 +345,7 @@ def _configured(found: object, path: str) -> dict[str, Any]:
 
 
 def _arguments(name: str, found: object, path: str) -> dict[str, Any]:
-    """What the plug-in's class is called with."""
+    """Return the keyword arguments for a plugin's class."""
     args = mapping_of({} if found is None else found, path)
     _check_header(args, f"{name}Args", path)
     given = {key: value for key, value in args.items() if key not in ("apiVersion", "kind") and value is not None}
@@ -362,7 +376,7 @@ def _fit(args: Object, path: str) -> dict[str, Any]:
     groups = texts_of(args.get("ignoredResourceGroups"), f"{path}.ignoredResourceGroups")
     for number, group in enumerate(groups):
         if "/" in group:
-            refuse(f"{path}.ignoredResourceGroups[{number}]", group, "a group: what stands before the '/' of a name")
+            refuse(f"{path}.ignoredResourceGroups[{number}]", group, "a group name: the part before the '/'")
     return {
         "strategy": _strategy(args.get("scoringStrategy"), f"{path}.scoringStrategy"),
         "ignored": texts_of(args.get("ignoredResources"), f"{path}.ignoredResources"),
@@ -385,13 +399,13 @@ def _strategy(found: object, path: str) -> Any:
 
 
 def _resources(found: object, path: str, most: int) -> Weighted | None:
-    """Name -> weight in the document's order, in which floats are added; None for the default ones."""
+    """Return weights by resource, or None for the defaults. The order is kept, since float sums depend on it."""
     weights: Weighted = {}
     for where, item in objects_of(found, path):
         known_only(item, where, ("name", "weight"))
         name = text_of(item.get("name"), f"{where}.name")
         if name in weights:
-            refuse(f"{where}.name", name, "each resource once")
+            refuse(f"{where}.name", name, "each resource at most once")
         weights[name] = whole_of(item.get("weight") or 1, f"{where}.weight", 0, most)
     return weights or None
 
@@ -403,11 +417,11 @@ def _shape(found: object, path: str) -> tuple[tuple[int, int], ...]:
     for where, item in objects_of(content.get("shape"), f"{path}.shape"):
         known_only(item, where, ("utilization", "score"))
         least = points[-1][0] + 1 if points else 0
-        # A 0 that Go leaves out of its JSON is a 0.
+        # Go omits zero values from JSON.
         x, y = (item.get(key, 0) for key in ("utilization", "score"))
         points.append((whole_of(x, f"{where}.utilization", least, 100), whole_of(y, f"{where}.score", 0, 10)))
     if not points:
-        refuse(f"{path}.shape", content.get("shape"), "one point or more")
+        refuse(f"{path}.shape", content.get("shape"), "at least one point")
     return tuple(points)
 
 
@@ -422,7 +436,7 @@ def _spread(args: Object, path: str) -> dict[str, Any]:
     ]
     kind = choice_of(args.get("defaultingType") or "System", f"{path}.defaultingType", ("System", "List"))
     if kind == "System" and constraints:
-        refuse(f"{path}.defaultingType", kind, "List, as there are defaultConstraints")
+        refuse(f"{path}.defaultingType", kind, "List, because defaultConstraints is set")
     pairs = [(constraint.topology_key, constraint.hard) for constraint in constraints]
     for number, pair in enumerate(pairs):
         if pair in pairs[:number]:
@@ -433,7 +447,7 @@ def _spread(args: Object, path: str) -> dict[str, Any]:
 def _default_constraint(item: Object, path: str) -> SpreadConstraint:
     known_only(item, path, _CONSTRAINT)
     if item.get("labelSelector") is not None:
-        refuse(f"{path}.labelSelector", item["labelSelector"], "none: it is made from the pod's services and owner")
+        refuse(f"{path}.labelSelector", item["labelSelector"], "none: it is derived from the pod's services and owner")
     return spread_constraint_of(item, path)
 
 
@@ -465,7 +479,7 @@ def _in(path: str, key: str) -> str:
 
 
 _Reader: TypeAlias = Callable[[Object, str], dict[str, Any]]
-# Plug-in -> the arguments that it takes, and what reads them.
+# For each plugin, its accepted arguments and their parser.
 _READERS: Final[dict[str, tuple[tuple[str, ...], _Reader]]] = {
     "NodeAffinity": (("addedAffinity",), _node_affinity),
     "NodeResourcesFit": (("ignoredResources", "ignoredResourceGroups", "scoringStrategy"), _fit),

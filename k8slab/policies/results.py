@@ -18,25 +18,46 @@ Path = Literal["tree", "groups", "scan", "stepwise"]
 
 @dataclass(frozen=True, eq=False)
 class Evaluation:
-    """What a policy makes of one pod and every node.
+    """The result of filtering and scoring N nodes for one pod, with K score plugins.
 
-    alive      : bool[N]       the nodes that are there at all
-    gate       : "" or why the pod isn't to be scheduled yet; no node is feasible then
-    prefilter  : what was decided before the filters, None if nothing was
-    feasible   : bool[N]
-    refused_by : int8[N]       index into `filters` of the first that refused, -1 where none did
-    refusals   : (index into `filters`, Refusal) in the order in which they are told
-    active     : indices of the filters that had something to check for this pod
-    code       : int8[N]       0 feasible, 1 Unschedulable: preemption might help, 2 UnschedulableAndUnresolvable
-    took_part  : bool[K]       False for scores that passed this pod over: they count 0
-    raw, normalized : float64[K, N]  as the K scores gave them, before and after normalisation
-    weights    : float64[K]
-    total      : float64[N]    sum of weight * normalized; only feasible nodes count
-    chosen     : the node row by the tie rule, -1 if no node is feasible
-    promised   : the pod was promised a node that is feasible, which is chosen then whatever the others' totals
-    looked_at  : bool[N]       the nodes that a sampling policy came to; the others count as if they weren't feasible;
-                 None where all were looked at
-    next_start : where a sampling policy's next search starts
+    Parameters
+    ----------
+    filters : tuple of str
+        The names of the filter plugins.
+    scores : tuple of str
+        The names of the score plugins.
+    alive : bool[N]
+        The nodes that exist.
+    gate : str
+        Why the pod is gated, or "". No node is feasible for a gated pod.
+    prefilter : PreFilter or None
+        The PreFilter result, if a plugin restricted the nodes.
+    feasible : bool[N]
+        The nodes that passed every filter.
+    refused_by : int8[N]
+        The index in `filters` of the first filter that rejected each node, or -1.
+    refusals : tuple of (int, Refusal)
+        The rejections with their filter's index, in reporting order.
+    active : tuple of int
+        The indices of the filters that did not skip the pod.
+    code : int8[N]
+        0 for feasible, 1 for Unschedulable (preemption might help), 2 for UnschedulableAndUnresolvable.
+    took_part : bool[K]
+        False for the scores that skipped the pod. They contribute 0.
+    raw, normalized : float64[K, N]
+        The scores before and after normalization.
+    weights : float64[K]
+        The weight of each score.
+    total : float64[N]
+        The sum of weight * normalized. It is meaningful only for feasible nodes.
+    chosen : int
+        The row of the chosen node, or -1 if no node is feasible.
+    looked_at : bool[N], optional
+        The nodes that a sampling policy visited; the others count as infeasible. None if all were visited.
+    next_start : int, default 0
+        Where a sampling policy's next search starts.
+    promised : bool, default False
+        Whether the pod's nominated node is feasible, and was therefore chosen regardless of the scores.
     """
 
     filters: tuple[str, ...]
@@ -60,7 +81,13 @@ class Evaluation:
     promised: bool = False
 
     def reasons(self) -> dict[str, int]:
-        """How many nodes each reason holds for, most first; a node counts for each of its first refusing filter's."""
+        """Count the rejected nodes by reason.
+
+        Returns
+        -------
+        dict of str to int
+            Node counts, largest first. A node counts once for each reason given by the first filter that rejected it.
+        """
         counts: Counter[str] = Counter()
         if self.prefilter is not None:
             counts[self.prefilter.told] = int((self.prefilter.outside & self.alive).sum())
@@ -70,9 +97,12 @@ class Evaluation:
         return dict(sorted(told, key=lambda item: (-item[1], item[0])))
 
     def message(self) -> str:
-        """How many nodes are available and why the others aren't: the text of the scheduler's own event.
+        """Summarize the result in the format of kube-scheduler's FailedScheduling event.
 
-        For example "0/15 nodes are available: 12 Too many pods, 3 Insufficient cpu."
+        Returns
+        -------
+        str
+            For example "0/15 nodes are available: 12 Too many pods, 3 Insufficient cpu."
         """
         if self.gate:
             return self.gate
@@ -83,12 +113,18 @@ class Evaluation:
 
 
 class Eviction(NamedTuple):
-    """A pod that had to go for a more important one.
+    """The preemption of one pod.
 
-    row       : of the pods to schedule, or of those that ran before
-    bound     : it ran before
-    node_row  : where it was
-    by        : index of the pod it made room for
+    Parameters
+    ----------
+    row : int
+        The victim's index among the initially bound pods if `bound` is True, otherwise among the pods to schedule.
+    bound : bool
+        Whether the victim was already bound at the start.
+    node_row : int
+        The node from which it was evicted.
+    by : int
+        The index of the preemptor among the pods to schedule.
     """
 
     row: int
@@ -99,12 +135,24 @@ class Eviction(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Decisions:
-    """Where the pods go. node_rows : int64[P], -1 for none; path : how it was found; evictions : in their order.
+    """The result of `Policy.place` for P pods.
 
-    starts  : int64[P], where each search began by a policy that samples nodes, else None
-    next_start : where its next search begins
-    devices : int64[P, D], the milli that each pod gets of its node's GPUs; None unless the policy tells them apart
-    given_up : pods that fitted nowhere and lost the promise of a node by that, in order
+    Parameters
+    ----------
+    node_rows : int64[P]
+        The node of each pod, or -1.
+    path : {"tree", "groups", "scan", "stepwise"}
+        The implementation that was used.
+    evictions : tuple of Eviction, default ()
+        The preemptions, in order.
+    devices : int64[P, D], optional
+        The milli-GPU that each pod gets on each device of its node. None unless the policy tracks devices.
+    starts : int64[P], optional
+        Where each pod's search began. None unless the policy samples nodes.
+    next_start : int, default 0
+        Where the next search begins.
+    given_up : tuple of int, default ()
+        The unschedulable pods that lost their nomination, in order.
     """
 
     node_rows: npt.NDArray[np.int64]

@@ -125,7 +125,7 @@ class RoutedPolicy(Policy):
         return self.map_profiles(lambda one: one.with_filter(plugin))
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
-        # If no profile has the plug-in, the first one raises UnknownName.
+        # If no profile has the plugin, the first one raises UnknownName.
         users = [one for one in self.routes if any(score.name == plugin for score, _ in one.scores)] or self.routes
         return self.map_profiles(lambda one: one.with_weight(plugin, weight) if one in users else one)
 

@@ -1,4 +1,4 @@
-"""kube-scheduler's sampling: nodes are looked at in turn until enough will do, the next pod from where that ended."""
+"""kube-scheduler's node sampling: a search stops at enough feasible nodes, and the next one resumes there."""
 
 from __future__ import annotations
 
@@ -12,21 +12,27 @@ from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.errors import InputError
 from k8slab.validation import is_integer
 
-# Of each pair the first wins where a node has both.
+# If a node has both labels of a pair, the first takes precedence.
 _REGION: Final = ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region")
 _ZONE: Final = ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone")
 
 
 @dataclass(frozen=True)
 class Sampling:
-    """How many nodes that will do are enough, to score no others: kube-scheduler's percentageOfNodesToScore.
+    """The number of feasible nodes at which a search stops: kube-scheduler's percentageOfNodesToScore.
 
-    percentage : of all nodes, 1 to 100; 0 is kube-scheduler's own: 50 less a 125th of the nodes, at least 5
-    at_least   : never fewer than these; on fewer nodes all are looked at
+    Nodes are visited round-robin across zones, as by a scheduler with one worker. With several workers, the order in
+    kube-scheduler is not deterministic.
 
-    Nodes are looked at zone by zone in turn, one after another, as by a scheduler with one
-    worker: with several, which nodes it meets first is left to chance.
+    Parameters
+    ----------
+    percentage : int, default 0
+        A percentage of all nodes, from 1 to 100. 0 selects kube-scheduler's formula, max(5, 50 - nodes // 125).
+    at_least : int, default 100
+        The minimum number of feasible nodes to find. Smaller clusters are searched completely.
 
+    Examples
+    --------
     >>> [Sampling().wanted(nodes) for nodes in (99, 150, 1_000, 5_000, 10_000)]
     [99, 100, 420, 500, 500]
     """
@@ -42,29 +48,29 @@ class Sampling:
             whole = is_integer(given)
             if not whole or not least <= given <= most:
                 limits = "0 to 100" if most == 100 else "1 or more"
-                raise InputError(f"sampled: {name} is {given!r}, wanted a whole number, {limits}")
+                raise InputError(f"sampled: {name} is {given!r}; expected an integer, {limits}")
 
     def arguments(self) -> dict[str, Any]:
-        """For manifests."""
+        """Return the settings, for manifests."""
         return {"percentage": int(self.percentage), "at_least": int(self.at_least)}
 
     def wanted(self, nodes: int) -> int:
-        """How many nodes that will do end a search among so many."""
+        """Return the number of feasible nodes that ends a search over `nodes` nodes."""
         if nodes < self.at_least:
             return nodes
         return max(nodes * (self.percentage or max(5, 50 - nodes // 125)) // 100, int(self.at_least))
 
     def look(self, order: Ints, feasible: Mask, start: int, among: Mask | None = None) -> tuple[Mask, int]:
-        """bool[N] the nodes that are looked at, and where the next search starts.
+        """Return the visited nodes, bool[N], and the start of the next search.
 
         order    : int64[M]  see `node_order`
-        feasible : bool[N]   the nodes that will do
-        start    : place in `order` of the first that is looked at
-        among    : bool[N]   the nodes that the pod's own names leave, None if all
+        feasible : bool[N]
+        start    : the position in `order` of the first node to visit
+        eligible : bool[N]   the nodes that PreFilter left; None for all
         """
         places = order if among is None else order[among[order]]
         turned = np.roll(places, -(start % max(len(places), 1)))
-        # A search ends by one more than enough, which isn't counted as looked at; those refused before it are.
+        # The search ends at the first surplus feasible node, which is not counted. Rejected nodes before it are.
         count = int(np.searchsorted(np.cumsum(feasible[turned]), self.wanted(len(places)), side="right"))
         looked_at = np.zeros(len(feasible), dtype=np.bool_)
         looked_at[turned[:count]] = True
@@ -72,9 +78,9 @@ class Sampling:
 
 
 def node_order(nodes: NodeColumns) -> Ints:
-    """int64[M]: the rows of the nodes that are there, from each zone in turn; zones by first appearance.
+    """Return the rows of the live nodes, int64[M], round-robin across zones in order of first appearance.
 
-    A zone is a pair of region and zone; nodes without either are one of their own.
+    A zone is identified by its region and zone labels. Nodes with neither label form one zone.
     """
     rows = np.flatnonzero(nodes.alive)
     numbers: dict[tuple[str, str], int] = {}

@@ -1,8 +1,8 @@
-"""What a scheduling cycle knows of the cluster beside the nodes' own columns: who runs where, counted.
+"""The state that a scheduling cycle needs in addition to the node columns: pods by node, host ports and counters.
 
-Pods that no selector in play can tell apart are one kin. What a selector matches is
-worked out once a kin, and how many matching pods each topology domain holds is kept up
-to date as pods come and go, so that a decision never meets a label.
+Pods with the same namespace, spec, tolerations, termination state and values of the labels that some selector uses form
+a selector equivalence class. Each selector is evaluated once per class. The number of matching pods in each topology
+domain is updated as pods are added and removed, so a scheduling decision never compares labels.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from k8slab.policies.sampling import node_order
 
 @dataclass(frozen=True, eq=False)
 class Kin:
-    """The distinct pods of a snapshot, as far as selectors and their own terms go: one row a kin.
+    """The G selector equivalence classes of a snapshot's pods, one row per class.
 
-    leaving : bool[G]  being deleted, which topology spreading doesn't count
-    labels  : key -> Codes[str], of the keys that some selector asks for
+    terminating : bool[G]  topology spread does not count terminating pods
+    labels      : key -> Codes[str], for the keys that some selector uses
     """
 
     namespaces: Codes[str]
@@ -37,29 +37,29 @@ class Kin:
     tolerations: Codes[Tolerations]
     leaving: Mask
     labels: Mapping[str, Codes[str]]
-    # Each of hundreds of kins is asked about the same selectors.
+    # Cached, because hundreds of classes evaluate the same selectors.
     _selected: dict[Selector | None, Mask] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self.leaving)
 
     def spec(self, kin: int) -> PodSpec:
-        """What the pods of a kin say."""
+        """Return the spec shared by the pods of a class."""
         return self.specs[kin] or PLAIN
 
     def selected(self, selector: Selector | None) -> Mask:
-        """bool[G]: whose labels a selector matches."""
+        """Return which classes, bool[G], match a selector."""
         if selector not in self._selected:
             self._selected[selector] = selector_mask(selector, self.labels, len(self))
         return self._selected[selector]
 
     def in_namespaces(self, wanted: Callable[[str], bool]) -> Mask:
-        """bool[G]: whose namespace is wanted."""
+        """Return which classes, bool[G], are in a namespace that satisfies the predicate."""
         return np.array([*map(wanted, self.namespaces.values), False], dtype=np.bool_)[self.namespaces.codes]
 
     @classmethod
     def of(cls, parts: list[PodColumns], keys: set[str]) -> tuple[Kin, npt.NDArray[np.int32]]:
-        """The kins of pods one after the other, and int32[P] the kin of each pod."""
+        """Return the classes of the concatenated pod sets, and the class of each pod, int32[P]."""
         namespaces, specs = _joined(p.namespaces for p in parts), _joined(p.specs for p in parts)
         tolerations = _joined(p.tolerations for p in parts)
         leaving = np.concatenate([part.leaving for part in parts]) > 0
@@ -79,7 +79,7 @@ def _joined(columns: Iterable[Codes[Any]]) -> Codes[Any]:
 
 
 def numbered(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[P] a number for each distinct row of these columns, int64[G] a row of each number."""
+    """Number the distinct rows. Return each row's number, int32[P], and each number's first row, int64[G]."""
     count = len(columns[0])
     number = np.zeros(count, dtype=np.int64)
     for column in columns:
@@ -91,7 +91,7 @@ def numbered(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], In
 
 
 def alike(pods: PodColumns) -> npt.NDArray[np.int32]:
-    """int32[P]: equal numbers for pods of which no shipped filter tells one from another."""
+    """Return class numbers, int32[P], that are equal for pods that no built-in filter can distinguish."""
     codes = [pods.tolerations.codes, pods.specs.codes, pods.namespaces.codes]
     labels = [column.codes for column in pods.labels.values()]
     return numbered([pods.priority, *pods.requests.T, *codes, *labels])[0]
@@ -99,13 +99,13 @@ def alike(pods: PodColumns) -> npt.NDArray[np.int32]:
 
 @dataclass(eq=False)
 class Counter:
-    """How many pods of some kind each topology domain holds.
+    """The number of matching pods in each topology domain.
 
-    amounts : int64[D]  by domain
-    domain  : int32[N]  each node's domain, -1 where it has none or doesn't count
-    gain    : int64[G]  by how much a pod of each kin counts
-    told    : int64[G]  by how much it counts when it is said to come or go within a cycle, as
-              nominated pods and preemption do: kube-scheduler asks less there
+    amounts    : int64[D]  the count per domain
+    domain     : int32[N]  each node's domain; -1 if it has none or is excluded
+    gain       : int64[G]  the contribution of one pod of each selector class
+    trial_gain : int64[G]  the contribution of a pod that is added or removed within a cycle, as for nominated
+                 pods and preemption dry runs, where kube-scheduler checks fewer conditions
     """
 
     amounts: Ints
@@ -116,51 +116,48 @@ class Counter:
 
 @dataclass(frozen=True, eq=False)
 class Guest:
-    """A pod on a node: one that ran before, or one that was placed since."""
+    """A pod on a node, either bound from the start or assumed since: a potential preemption victim."""
 
     crowd: Crowd
     row: int
 
     @property
     def name(self) -> str:
-        """As the columns have it."""
+        """The name as stored in the columns, which may have a namespace prefix."""
         return self.crowd.pods.names[self.row]
 
     @property
     def namespace(self) -> str:
-        """Its namespace."""
         return self.crowd.pods.namespaces[self.row] or ""
 
     @property
     def bare_name(self) -> str:
-        """Its name without the namespace that dumps put before it."""
+        """The name without the namespace prefix that is added when a cluster dump is read."""
         return self.name.removeprefix(f"{self.namespace}/")
 
     @property
     def labels(self) -> dict[str, str]:
-        """Its labels."""
         return self.crowd.pods.labels_of(self.row)
 
     @property
     def priority(self) -> int:
-        """Its priority."""
         return int(self.crowd.pods.priority[self.row])
 
     @property
     def started_ns(self) -> int:
-        """When it began to run; NOT_STARTED sorts last."""
+        """The start time. `NOT_STARTED` sorts last."""
         return int(self.crowd.pods.started_ns[self.row])
 
     @property
     def leaving(self) -> int:
-        """Code into LEAVING."""
+        """The termination state, as an index into `LEAVING`."""
         return int(self.crowd.pods.leaving[self.row])
 
 
 class Crowd:
-    """Some pods with what they count for: those to schedule, those that run, or those nominated.
+    """The pending, bound or nominated pods of a snapshot, with the amounts that they are charged.
 
-    kin : int32[P]  see Kin; empty while nothing is counted by kin
+    selector_class : int32[P]  see SelectorClasses; empty if no plugin needs the classes
     """
 
     def __init__(self, pods: PodColumns, schema: ResourceSchema) -> None:
@@ -170,54 +167,71 @@ class Crowd:
         for code, spec in enumerate(pods.specs.values):
             for item in spec.adjustments:
                 if item.resource in schema.names:
-                    # Only cpu and memory have a NonZeroRequested of their own; of the others it is Requested.
+                    # Only cpu and memory have a separate NonZeroRequested. Other resources use Requested.
                     nonzero = item.nonzero if item.resource in (CPU, MEMORY) else item.held
                     tables[:, code, schema.index(item.resource)] = item.held, nonzero, item.scored
         self._tables = tables
-        # Whether any counts for other amounts than it requests.
+        # Whether any pod is charged an amount other than its request.
         self.adjusted = bool(tables.any())
 
     def held(self, pod: int) -> Ints:
-        """int64[R]: what a node's requested grows by."""
+        """Return the pod's contribution, int64[R], to a node's Requested."""
         return self._amount(0, pod)
 
     def nonzero(self, pod: int) -> Ints:
-        """int64[R]: what a node's NonZeroRequested grows by."""
+        """Return the pod's contribution, int64[R], to a node's NonZeroRequested."""
         return self._amount(1, pod)
 
     def scored(self, pod: int) -> Ints:
-        """int64[R]: what NodeResourcesFit's score adds."""
+        """Return the pod's request, int64[R], as NodeResourcesFit's score counts it."""
         return self._amount(2, pod)
 
     def _amount(self, which: int, pod: int) -> Ints:
         return np.asarray(self.pods.requests[pod] + self._tables[which, self.pods.specs.codes[pod]])
 
     def amounts(self, pods: Ints) -> tuple[Ints, Ints, Ints]:
-        """int64[P, R] each: `held`, `nonzero` and `scored` of these pods."""
+        """Return `held`, `nonzero` and `scored` for these pods, int64[P, R] each."""
         requests, codes = self.pods.requests[pods], self.pods.specs.codes[pods]
         held, nonzero, scored = (np.asarray(requests + table[codes]) for table in self._tables)
         return held, nonzero, scored
 
     def extras(self, pods: Ints | slice = slice(None)) -> tuple[Ints, Ints]:
-        """int64[P, R] each: what a node's requested and NonZeroRequested grow by beside these pods' requests."""
+        """Return `held` and `nonzero` minus the requests for these pods, int64[P, R] each."""
         codes = self.pods.specs.codes[pods]
         return np.asarray(self._tables[0][codes]), np.asarray(self._tables[1][codes])
 
 
 class Snapshot:
-    """The cluster as a scheduling cycle sees it; `assume`, `forget` and `evict` keep it up to date.
+    """The cluster as a scheduling cycle sees it, like kube-scheduler's snapshot.
 
-    nodes    : the columns; `requested` is a copy that grows as pods are assumed
-    nonzero  : int64[R, N]  the same with assumed amounts of cpu and memory where pods name none
-    ports    : bool[Q, N]   which host ports are taken: a set, as kube-scheduler keeps it, so of two
-               pods on one port the first to go frees it
-    incoming : the pods to schedule
-    plugins  : those of the policy, whose counts are to be kept
-    devices  : the nodes' GPU devices, None unless a plug-in keeps them
-    allowed  : how many more pods each disruption budget lets go; see preemption.use_budgets
-    seed     : of a run, by which random ones are drawn
+    `assume`, `forget` and `evict` update the snapshot. The constructor's arguments are never modified.
 
-    The term is kube-scheduler's. Nothing that was passed in is changed.
+    Parameters
+    ----------
+    nodes : NodeColumns
+        The nodes, with their bound and nominated pods.
+    pods : PodColumns
+        The pods to schedule.
+    plugins : iterable, default ()
+        The policy's plugins. The snapshot maintains the counters that their `prepare` methods register.
+
+    Attributes
+    ----------
+    nodes : NodeColumns
+        The nodes. `requested` is a copy that includes assumed pods.
+    nonzero : int64[R, N]
+        NonZeroRequested: `requested` with default cpu and memory amounts for pods that specify none.
+    ports : bool[Q, N]
+        The host ports in use. As in kube-scheduler this is a set, so if two pods share a port, the first to leave frees
+        it.
+    incoming : PodSet
+        The pods to schedule.
+    devices : GpuAllocation or None
+        The nodes' GPU devices, if a plugin tracks them.
+    allowed : dict of DisruptionBudget to int
+        The remaining disruptions of each budget; see `preemption.charge_budgets`.
+    seed : int
+        The run's seed, for the random choice of devices.
     """
 
     def __init__(self, nodes: NodeColumns, pods: PodColumns, plugins: Iterable[Any] = ()) -> None:
@@ -228,7 +242,7 @@ class Snapshot:
         self._prepared: dict[Any, Any] = {}
         self.devices: Any = None
         self.allowed = {budget: budget.allowed for budget in nodes.objects.budgets}
-        # Where in `search_order` a policy that samples nodes begins; see sampling.Sampling.
+        # The position in `search_order` at which a sampling policy starts; see sampling.Sampling.
         self.search_start = 0
         self.seed = 0
         nominated = PlacedPods.none(nodes.schema) if nodes.nominated is None else nodes.nominated
@@ -250,7 +264,7 @@ class Snapshot:
         for item in concerned:
             self._prepared[item] = item.prepare(self)
 
-    # -- who is there ---------------------------------------------------------
+    # -- pod sets -------------------------------------------------------------
 
     @property
     def pods(self) -> PodColumns:
@@ -259,23 +273,23 @@ class Snapshot:
 
     @cached_property
     def specs(self) -> tuple[PodSpec, ...]:
-        """All that any pod says: bound, nominated or to be scheduled."""
+        """The distinct specs of all bound, nominated and pending pods."""
         others = (*self.nodes.bound_specs, *self.nominated.pods.specs.values)
         return tuple(dict.fromkeys((*others, *self.pods.specs.values)))
 
     @cached_property
     def placed(self) -> PlacedPods:
-        """The pods that run, none if nobody has them; they are read when first asked for."""
+        """The bound pods with their nodes, loaded on first access. Empty if the node columns provide none."""
         return PlacedPods.none(self.nodes.schema) if self.nodes.bound is None else self.nodes.bound()
 
     @cached_property
     def bound(self) -> Crowd:
-        """The pods that run, with what they count for."""
+        """The bound pods, with the amounts that they are charged."""
         return Crowd(self.placed.pods, self.nodes.schema)
 
     @cached_property
     def search_order(self) -> Ints:
-        """int64[M]: the nodes in the order in which a policy that samples them looks at them."""
+        """int64[M]: the order in which a sampling policy visits the nodes."""
         return node_order(self.nodes)
 
     def _number_kins(self, keys: set[str]) -> Kin:
@@ -289,11 +303,11 @@ class Snapshot:
 
     @property
     def incoming_kin(self) -> list[int]:
-        """The kins that have pods to schedule."""
+        """The selector classes that contain pods to schedule."""
         return [int(kin) for kin in np.unique(self.incoming.kin)]
 
     def prepared(self, plugin: object) -> Any:
-        """What a plug-in's `prepare` gave; None if nothing here concerns it."""
+        """Return the result of a plugin's `prepare`, or None if the plugin is idle."""
         return self._prepared.get(plugin)
 
     # -- counts by topology domain ----------------------------------------------
@@ -307,11 +321,11 @@ class Snapshot:
         counting: Callable[[], Mask] | None = None,
         told: npt.NDArray[Any] | None = None,
     ) -> Counter:
-        """Counts pods by topology domain; the counter of this identity if there is one already.
+        """Return the counter with this identity, creating it if necessary.
 
-        domains    : int32[N] each node's domain or -1, and how many domains there are
-        gain, told : int64[G] or bool[G], see Counter
-        counting   : gives bool[N], the nodes that count at all
+        domains          : each node's domain, int32[N] with -1 for none, and the number of domains
+        gain, trial_gain : int64[G] or bool[G]; see DomainCounter
+        node_filter      : returns bool[N], the nodes to include
         """
         if identity not in self._counters:
             counts = self.nodes.alive if counting is None else self.nodes.alive & counting()
@@ -334,18 +348,18 @@ class Snapshot:
         np.add.at(counter.amounts, here[counted], each[counted])
 
     def domains(self, key: str) -> Codes[str]:
-        """The nodes' values of a label."""
+        """Return each node's value of a label."""
         return self.nodes.labels.get(key) or Codes.none(len(self.nodes))
 
     @property
     def counters(self) -> tuple[Counter, ...]:
-        """All that are kept."""
+        """All registered counters."""
         return tuple(self._counters.values())
 
-    # -- amounts and ports at the start ---------------------------------------------
+    # -- initial amounts and ports --------------------------------------------------
 
     def _charged(self, requested: Ints) -> tuple[Ints, Ints]:
-        """Requested and NonZeroRequested: what bound pods count for beside their requests is added."""
+        """Return Requested and NonZeroRequested, including the adjustments of bound pods."""
         held, nonzero = requested.copy(), requested.copy()
         if any(spec.adjustments for spec in self.nodes.bound_specs):
             for amounts, extra in zip((held, nonzero), self.bound.extras(), strict=True):
@@ -368,27 +382,27 @@ class Snapshot:
         return used
 
     def conflicting(self, spec: PodSpec) -> Ints:
-        """int64[]: the rows of `ports` that keep a pod of this spec away."""
+        """Return the rows of `ports` that conflict with the host ports of a spec."""
         rows = [row for port, row in self._port_rows.items() if any(port.conflicts(own) for own in spec.ports)]
         return np.array(rows, dtype=np.int64)
 
     def port_rows(self, spec: PodSpec) -> Ints:
-        """int64[]: the rows of `ports` that a pod of this spec takes."""
+        """Return the rows of `ports` that a pod with this spec occupies."""
         return np.array([self._port_rows[port] for port in spec.ports], dtype=np.int64)
 
-    # -- coming and going -------------------------------------------------------------
+    # -- adding and removing pods -----------------------------------------------------
 
     def assume(self, pod: int, node_row: int) -> None:
-        """Charge a node with a pod to schedule, as if it were bound."""
+        """Charge a pending pod to a node, as if it were bound."""
         self._move(self.incoming, pod, node_row, 1)
         came = np.array([pod])
         self._arrived.append((came, np.array([node_row])))
         self.end_promises(came)
 
     def assume_all(self, pods: Ints, node_rows: Ints) -> None:
-        """Charge nodes with many pods to schedule at once, as if each had been assumed in this order."""
+        """Assume many pods at once, with the same result as calling `assume` in order."""
         if self.devices is not None and self.devices.depends_on_other_resources:
-            # Which devices a pod gets follows from all that is free on the node when it comes, cpu too.
+            # The choice of device depends on all free resources, including CPU, when the pod is added.
             for pod, node_row in zip(pods.tolist(), node_rows.tolist(), strict=True):
                 self.assume(pod, node_row)
             return
@@ -412,24 +426,24 @@ class Snapshot:
         self.end_promises(pods)
 
     def forget(self, pod: int, node_row: int) -> None:
-        """Take an assumed pod off its node."""
+        """Remove an assumed pod from its node."""
         self._move(self.incoming, pod, node_row, -1)
         self._assumed()[node_row].remove(pod)
 
     def evict(self, bound_row: int) -> None:
-        """Take a pod that ran off its node."""
+        """Remove a bound pod from its node."""
         self._move(self.bound, bound_row, int(self.placed.node_rows[bound_row]), -1)
         self._evicted.add(bound_row)
 
     def guests(self, node_row: int) -> list[Guest]:
-        """The pods on a node, in the order they came."""
+        """Return the pods on a node: the bound pods, then the assumed pods in order."""
         order, start = self._by_node
         bound = order[start[node_row] : start[node_row + 1]].tolist()
         there = [Guest(self.bound, row) for row in bound if row not in self._evicted]
         return there + [Guest(self.incoming, pod) for pod in self._assumed().get(node_row, ())]
 
     def _assumed(self) -> dict[int, list[int]]:
-        """The assumed pods by node, listed when somebody asks: few runs do."""
+        """Return the assumed pods by node. The lists are built lazily, because few runs need them."""
         for pods, node_rows in self._arrived:
             for pod, node_row in zip(pods.tolist(), node_rows.tolist(), strict=True):
                 self._listed.setdefault(node_row, []).append(pod)
@@ -438,14 +452,14 @@ class Snapshot:
 
     @cached_property
     def _by_node(self) -> tuple[Ints, Ints]:
-        """int64[B] bound pods by node, and int64[N + 1] where each node's begin."""
+        """The bound pods sorted by node, int64[B], and each node's offset into them, int64[N + 1]."""
         rows = self.placed.node_rows
         order = np.argsort(rows, kind="stable")
         return order, np.searchsorted(rows[order], np.arange(len(self.nodes) + 1))
 
     @contextmanager
     def trial(self, node_row: int) -> Iterator[Trial]:
-        """Let pods come to and go from one node; all is as it was at the end."""
+        """Add and remove pods on one node temporarily. The snapshot is restored on exit."""
         trial = Trial(self, node_row)
         ports = self.ports[:, node_row].copy()
         try:
@@ -455,31 +469,31 @@ class Snapshot:
             self.ports[:, node_row] = ports
 
     def nominated_to(self, node_row: int, pod: int) -> list[int]:
-        """Rows of the nominated pods that a pod must leave room for on a node: as important, and not itself."""
+        """Return the rows of the other pods nominated to a node whose priority is at least this pod's."""
         others, name = self.nominated.pods, self.pods.names[pod]
         least, rows = self.pods.priority[pod], self._promised.get(node_row, [])
         return [row for row in rows if others.priority[row] >= least and others.names[row] != name]
 
     def nominating_nodes(self, pod: int) -> list[int]:
-        """The nodes with nominated pods that this pod must leave room for."""
+        """Return the nodes with nominated pods for which this pod must leave capacity."""
         return [node for node in self._promised if self.nominated_to(node, pod)]
 
     def promised_to(self, pod: int) -> int:
-        """The node that a pod to schedule was promised, -1 for none."""
+        """Return the nominated node of a pending pod, or -1."""
         if not self._promised:
             return -1
         row = self.nominated.pods.names.row(self.pods.names[pod])
         return next((node for node, rows in self._promised.items() if row in rows), -1)
 
     def end_promises(self, pods: Ints) -> None:
-        """These pods wait no longer for the node that they were promised: they have one, or can't have that."""
+        """Clear the nominations of pods that were placed or cannot use their nominated node."""
         for pod in pods.tolist() if self._promised else ():
             row = self.nominated.pods.names.row(self.pods.names[pod])
             for rows in self._promised.values():
                 rows[:] = [other for other in rows if other != row]
 
     def withdraw(self, node_row: int, below: int) -> None:
-        """Pods of a priority below this lose the promise of a node: a more important one goes there."""
+        """Clear the nominations to a node of all pods whose priority is less than `below`."""
         rows = self._promised.get(node_row, [])
         rows[:] = [row for row in rows if self.nominated.pods.priority[row] >= below]
 
@@ -502,7 +516,7 @@ class Snapshot:
 
 
 class Trial:
-    """Pods that come to or go from one node for the length of a question; see Snapshot.trial."""
+    """Temporary additions and removals of pods on one node; see SchedulingSnapshot.trial."""
 
     def __init__(self, snapshot: Snapshot, node_row: int) -> None:
         self._snapshot = snapshot
@@ -510,15 +524,13 @@ class Trial:
         self._done: list[tuple[Crowd, int, int]] = []
 
     def remove(self, crowd: Crowd, pod: int) -> None:
-        """The pod goes."""
         self._tell(crowd, pod, -1)
 
     def add(self, crowd: Crowd, pod: int) -> None:
-        """The pod comes."""
         self._tell(crowd, pod, 1)
 
     def undo(self) -> None:
-        """Take back all that came or went."""
+        """Revert all additions and removals."""
         for crowd, pod, by in reversed(self._done):
             self._snapshot._move(crowd, pod, self._node_row, -by, settled=False)
         self._done.clear()

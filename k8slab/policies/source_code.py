@@ -1,4 +1,4 @@
-"""What a user's function does, as one hash: for manifests, which tell whether a plug-in is still the same."""
+"""Hash the code of a user plugin, so that a manifest can detect whether the plugin has changed."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from k8slab._compat import released_name
 
 
 def code_hash(plugin: object) -> str:
-    """sha256 of the code of a function, or of the methods of an object's class, and of what it reads from around it.
+    """Return the SHA-256 of a function, or of an object's methods, and of the values that they reference.
 
-    Comments, layout, annotations, docstrings and decorators don't count. Defaults, closures, globals and
-    what an object holds do: numbers, texts, arrays and collections of them by value, functions of the
-    same module by their own code, everything else by its name alone. The same on every version of
-    Python, but where there is no source, as after `exec`: then it is the byte code that is hashed.
+    Comments, formatting, annotations, docstrings and decorators are ignored. Defaults, closures, globals and instance
+    attributes are included: numbers, strings, arrays and collections by value, functions of the same module by their
+    code, and everything else by name. The hash is independent of the Python version, unless the source is unavailable,
+    as after `exec`. In that case the bytecode is hashed.
     """
     digest = hashlib.sha256()
     for part in _code_of(_unwrapped(plugin), set()):
@@ -31,7 +31,7 @@ def code_hash(plugin: object) -> str:
 
 
 def _unwrapped(value: Any) -> Any:
-    """What a decorator has wrapped: k8slab.kernel, numba's njit, functools.wraps."""
+    """Return the function behind k8slab.kernel, numba's njit or functools.wraps."""
     return inspect.unwrap(getattr(value, "py_func", value))
 
 
@@ -65,7 +65,7 @@ def _function_parts(function: types.FunctionType, seen: set[int]) -> Iterator[st
 
 
 def _around(function: types.FunctionType) -> dict[str, Any]:
-    """The globals and closures that a function and the functions in it read."""
+    """Return the globals and closure variables that a function and its nested functions read."""
     names = {name for code in _codes(function.__code__) for name in code.co_names}
     found = {name: function.__globals__[name] for name in names if name in function.__globals__}
     cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
@@ -88,7 +88,7 @@ def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
 
 
 def _text(function: types.FunctionType) -> str:
-    """The function's source in one spelling; its byte code where there is no source."""
+    """Return the function's normalized source, or its bytecode if the source is unavailable."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
     except (OSError, TypeError, SyntaxError):

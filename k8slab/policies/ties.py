@@ -18,7 +18,7 @@ def _mix(x: int) -> int:
 
 
 def draw01(seed: int, pod_row: int) -> float:
-    """A number in [0, 1) from seed and pod alone: the same as kernels.choice.draw01.
+    """Return a number in [0, 1) that depends only on the seed and the pod, equal to the kernels' `draw01`.
 
     >>> draw01(0, 0) == draw01(0, 0) != draw01(0, 1)
     True
@@ -28,7 +28,7 @@ def draw01(seed: int, pod_row: int) -> float:
 
 
 def check_ties(ties: str) -> Ties:
-    """A tie rule by its name. Raises UnknownName."""
+    """Return the name of a tie-breaking rule. Raises UnknownName for any other value."""
     if ties not in TIES:
         raise UnknownName("tie rule", ties, TIES)
     return "random" if ties == "random" else "lowest"

@@ -1,7 +1,7 @@
-"""Pods tried on nodes that could be, by a policy's plug-ins one after another: for pods that look at other pods.
+"""Trial placement on hypothetical nodes with a policy's NumPy plugins, for pods with inter-pod constraints.
 
-The rules are those of kernels.node_autoscaling.repacking, which does the same for pods that look at one node at a time.
-Without scores the lowest row that fits is taken; with them the best.
+The rules match kernels.node_autoscaling.repacking, which handles pods without such constraints. A pod takes the
+best-scoring feasible node, or the lowest feasible row if the policy has no scores.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from k8slab.policies.policy import Policy
 
 
 def filters_only(policy: Policy, *, scoring: bool) -> Policy:
-    """The policy as autoscalers try pods: no preemption, no sample of the nodes, and scores only if asked for."""
+    """Return the policy for autoscaler trials: no preemption or sampling, and scores only if `scoring`."""
     return policy.map_profiles(
         lambda one: replace(one, post_filter=None, sampling=None, scores=one.scores if scoring else (), ties="lowest")
     )
@@ -30,17 +30,19 @@ def filters_only(policy: Policy, *, scoring: bool) -> Policy:
 def fill_by_policy(
     policy: Policy, nodes: NodeColumns, templates: Sequence[NodeTemplate], pods: PodColumns
 ) -> Ints:
-    """int64[P]: where pods go one after another, rows from len(nodes) on are the templates'; -1 where none fits."""
+    """Place pods in order. Return their nodes, int64[P], or -1; template rows start at len(nodes)."""
     return policy.place(with_templates(nodes, templates), pods).node_rows
 
 
 def pack_by_policy(
     policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, groups: Sequence[Ints], most: int
 ) -> tuple[int, list[int]]:
-    """How many new nodes got a pod, and how many pods of each group found room; see kernels.node_autoscaling.repacking.pack_new.
+    """Pack pods onto new nodes. Return the number of nodes used, and of pods placed from each group.
 
-    groups : of each group the indices of its pods, in the order they are tried
-    most   : so many new nodes at the most
+    The rules match `pack_new` in kernels.node_autoscaling.repacking.
+
+    groups    : the pod indices of each group, in the order in which they are tried
+    max_nodes : the maximum number of new nodes
     """
     packing = _Packing(policy, nodes, template, pods, most)
     placed = [packing.pack(group.tolist()) for group in groups]
@@ -48,7 +50,7 @@ def pack_by_policy(
 
 
 class _Packing:
-    """Nodes are added one by one: the snapshot is made anew then, with all that was placed."""
+    """Adds nodes one at a time. Each addition rebuilds the snapshot with all placements so far."""
 
     def __init__(
         self, policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, most: int
@@ -94,12 +96,12 @@ class _Packing:
         return any(one.topology_key == HOSTNAME for one in spread)
 
     def _was_skewed(self, node: int) -> bool:
-        """Whether this node refused the last pod that was tried for the sake of spreading, not for want of room."""
+        """Return whether the node rejected the latest pod because of topology spread, not capacity."""
         first = int(self._judged.refused_by[node])
         return any(at == first and one.reason == SKEWED and one.nodes[node] for at, one in self._judged.refusals)
 
     def _place(self, pod: int, where: slice) -> bool:
-        """On the best of these rows, if any will do."""
+        """Place a pod on the best feasible node among these rows, and return whether there is one."""
         self._judged = judged = self._policy.judge(self._snapshot, pod)
         feasible: Mask = judged.feasible[where]
         if not feasible.any():
@@ -120,10 +122,7 @@ class _Packing:
 
 
 def without_node(nodes: NodeColumns, node_row: int, gone: Mask) -> NodeColumns:
-    """The columns as if a node, and others that went before it, weren't there, nor the pods on it.
-
-    gone : bool[N], those that went
-    """
+    """Return the columns without a node and its pods, and without the nodes in `removed`, bool[N]."""
     alive = nodes.alive & ~gone
     alive[node_row] = False
     bound = nodes.bound
@@ -137,7 +136,7 @@ def without_node(nodes: NodeColumns, node_row: int, gone: Mask) -> NodeColumns:
 
 
 def without_nodes(nodes: NodeColumns, gone: Mask) -> NodeColumns:
-    """The columns as if these nodes weren't there, nor the pods on them. gone : bool[N]"""
+    """Return the columns without the nodes in `removed`, bool[N], and without their pods."""
     bound = nodes.bound
 
     def remaining() -> PlacedPods:
@@ -149,7 +148,7 @@ def without_nodes(nodes: NodeColumns, gone: Mask) -> NodeColumns:
 
 
 def without_pods(nodes: NodeColumns, gone: Callable[[PodColumns], Mask]) -> NodeColumns:
-    """The columns as if some of the pods that run weren't there. gone : tells of pods which of them"""
+    """Return the columns without the bound pods for which `removed` returns True."""
     placed = nodes.bound() if nodes.bound is not None else PlacedPods.none(nodes.schema)
     out = gone(placed.pods)
     requested = nodes.requested.copy()

@@ -1,4 +1,4 @@
-"""Plug-ins from a notebook cell: a function of arrays, named inputs, nothing registered."""
+"""User plugins: plain functions of arrays that name their inputs and need no registration."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ from k8slab.policies.plugins import Decision, Refusal
 from k8slab.policies.plugins.base import scaled_to_100
 from k8slab.policies.source_code import code_hash
 
-# What a plug-in may name without declaring it: [R, N] of the nodes, [R] of the pod.
+# Inputs that need no declaration: [R, N] arrays of the nodes, and the pod's request, [R].
 _NODE_INPUTS: Final = ("allocatable", "requested", "used", "free")
 _COMMON_INPUTS: Final = (*_NODE_INPUTS, "request")
-# Of these a column follows from the node as it is described, whatever runs there.
+# Inputs that depend only on the node, not on the pods that run on it.
 _STATIC_INPUTS: Final = ("allocatable",)
 Normalize = Literal["highest", "lowest"] | None
 
 
 @dataclass(frozen=True, eq=False, repr=False)
 class NodeInput:
-    """A per-node array that a plug-in asks for: made by `label`, `taint` and `array`."""
+    """A per-node array that a plugin declares as an input. Create one with `label`, `taint` or `array`."""
 
     describe: str
     read: Callable[[NodeColumns], npt.NDArray[Any]]
 
     def __eq__(self, value: object) -> NodeInput:  # type: ignore[override]
-        """bool[N]: equal to a value."""
+        """Return an input, bool[N], that is True where this one equals `value`."""
         return NodeInput(f"{self.describe} == {value!r}", lambda nodes: _as_mask(self.read(nodes) == value))
 
     def __ne__(self, value: object) -> NodeInput:  # type: ignore[override]
-        """bool[N]: not equal to a value."""
+        """Return an input, bool[N], that is True where this one differs from `value`."""
         return NodeInput(f"{self.describe} != {value!r}", lambda nodes: _as_mask(self.read(nodes) != value))
 
     __hash__ = object.__hash__
@@ -50,7 +50,18 @@ class NodeInput:
         return f"NodeInput({self.describe})"
 
     def isin(self, values: Sequence[object]) -> NodeInput:
-        """bool[N]: equal to one of these values."""
+        """Test each node's value for membership.
+
+        Parameters
+        ----------
+        values : sequence
+            The accepted values.
+
+        Returns
+        -------
+        NodeInput
+            bool[N].
+        """
         wanted = list(values)
         return NodeInput(
             f"{self.describe}.isin({wanted!r})",
@@ -58,14 +69,31 @@ class NodeInput:
         )
 
     def exists(self) -> NodeInput:
-        """bool[N]: the node has it."""
+        """Test whether each node has a value.
+
+        Returns
+        -------
+        NodeInput
+            bool[N].
+        """
         return NodeInput(
             f"{self.describe}.exists()",
             lambda nodes: np.array([item is not None for item in self.read(nodes).tolist()], dtype=np.bool_),
         )
 
     def number(self, missing: float = 0.0) -> NodeInput:
-        """float64[N]: a text label read as a number; `missing` where a node has none."""
+        """Parse each node's label value as a number.
+
+        Parameters
+        ----------
+        missing : float, default 0.0
+            The value for nodes without the label.
+
+        Returns
+        -------
+        NodeInput
+            float64[N]. Reading it raises PluginError if a value is not a number.
+        """
 
         def read(nodes: NodeColumns) -> npt.NDArray[Any]:
             try:
@@ -78,7 +106,7 @@ class NodeInput:
 
 
 def _read_only(values: npt.NDArray[Any]) -> npt.NDArray[Any]:
-    """The same array, which the user's function can't write: others read it too."""
+    """Return a read-only view, so that a user function cannot modify shared data."""
     view = values.view()
     view.flags.writeable = False
     return view
@@ -89,10 +117,22 @@ def _as_mask(value: Any) -> npt.NDArray[np.bool_]:
 
 
 def label(key: str) -> NodeInput:
-    """A node label as an input of a plug-in: object[N], None where a node lacks it.
+    """Declare a node label as a plugin input.
 
-    Where no node has it but all is one typing mistake away from one that some have, a UserWarning says so.
+    If no node has the label but a similar key exists, reading the input issues a UserWarning.
 
+    Parameters
+    ----------
+    key : str
+        The label key.
+
+    Returns
+    -------
+    NodeInput
+        object[N]: each node's value, or None. Convert it with ``==``, ``!=``, `isin`, `exists` or `number`.
+
+    Examples
+    --------
     >>> label("spot") == "true"
     NodeInput(label('spot') == 'true')
     """
@@ -108,7 +148,18 @@ def label(key: str) -> NodeInput:
 
 
 def taint(key: str) -> NodeInput:
-    """bool[N] as an input of a plug-in: the node has a taint of this key."""
+    """Declare the presence of a taint as a plugin input.
+
+    Parameters
+    ----------
+    key : str
+        The taint key.
+
+    Returns
+    -------
+    NodeInput
+        bool[N]: whether each node has a taint with this key.
+    """
 
     def read(nodes: NodeColumns) -> npt.NDArray[Any]:
         tainted = [any(item.key == key for item in taints) for taints in nodes.taints.values]
@@ -118,21 +169,37 @@ def taint(key: str) -> NodeInput:
 
 
 def array(name: str) -> NodeInput:
-    """A per-node array attached by `Cluster.with_arrays(name=...)` as an input of a plug-in."""
+    """Declare a custom per-node array as a plugin input.
+
+    Parameters
+    ----------
+    name : str
+        The name under which `Cluster.with_arrays` attached the array.
+
+    Returns
+    -------
+    NodeInput
+        The array. Reading it raises UnknownName if the cluster has no such array.
+    """
 
     def read(nodes: NodeColumns) -> npt.NDArray[Any]:
         if name not in nodes.arrays:
-            raise UnknownName("array of nodes", name, nodes.arrays, "Attach it with cluster.with_arrays(...).")
+            raise UnknownName("node array", name, nodes.arrays, "Attach it with cluster.with_arrays(...).")
         return nodes.arrays[name]
 
     return NodeInput(f"array({name!r})", read)
 
 
-class kernel:  # a decorator, named as numba's users expect
-    """Compile a plug-in's function with numba when it is first called.
+class kernel:  # lowercase, like numba's decorators
+    """Decorator that compiles a plugin function with numba on its first call.
 
-    The same signature as in plain numpy. What numba can't compile is a PluginError
-    that says where. Nothing is cached on disk: a cell has no file.
+    The compiled code is not cached on disk, because a notebook cell has no file. If numba cannot compile the function,
+    the call raises a PluginError that gives the location.
+
+    Parameters
+    ----------
+    function : callable
+        A plugin function, with the same signature as for plain NumPy.
     """
 
     def __init__(self, function: Callable[..., None]) -> None:
@@ -150,8 +217,8 @@ class kernel:  # a decorator, named as numba's users expect
 
         if any(np.asarray(array).dtype.kind == "O" for array in arrays):
             raise PluginError(
-                f"plug-in {self._function.__name__!r} wants a label's text, which numba can't take; declare what is to "
-                'be known of it, as in k8slab.label("zone") == "a" or k8slab.label("rack").number()'
+                f"plugin {self._function.__name__!r} takes a string label, which numba does not support; declare a "
+                'boolean or numeric input, such as k8slab.label("zone") == "a" or k8slab.label("rack").number()'
             )
         if self._compiled is None:
             self._compiled = njit(error_model="numpy", nogil=True)(self._function)
@@ -160,14 +227,14 @@ class kernel:  # a decorator, named as numba's users expect
         except NumbaError as error:
             told = [line.strip() for line in str(error).splitlines() if line.strip()]
             raise PluginError(
-                f"numba can't compile plug-in {self._function.__name__!r}: {' '.join(told[:6])} "
-                "(without @k8slab.kernel it runs in plain numpy)"
+                f"numba cannot compile plugin {self._function.__name__!r}: {' '.join(told[:6])} "
+                "(remove @k8slab.kernel to run it in plain NumPy)"
             ) from None
 
 
 @dataclass(frozen=True, eq=False)
 class UserPlugin:
-    """A user's function with the inputs it declared; see `score_plugin` and `filter_plugin`."""
+    """A user function with its declared inputs; see `score_plugin` and `filter_plugin`."""
 
     name: str
     function: Callable[..., Any]
@@ -176,24 +243,24 @@ class UserPlugin:
 
     @property
     def static(self) -> bool:
-        """Depends on what describes the node alone: not on the pod, nor on what runs there."""
+        """Whether the result depends only on node attributes, not on the pod or on the node's usage."""
         return all(
             name in self.declared or any(name == known or name.startswith(f"{known}_") for known in _STATIC_INPUTS)
             for name in self.parameters[:-1]
         )
 
     def run(self, decision: Decision, out: npt.NDArray[Any]) -> None:
-        """Call the function on this decision's arrays; it fills `out`."""
+        """Call the function with this decision's arrays. It fills `out`."""
         arrays = [self._input(name, decision) for name in self.parameters[:-1]]
         try:
             returned = self.function(*arrays, out)
         except PluginError:
             raise
         except Exception as error:
-            raise PluginError(f"plug-in {self.name!r} failed: {type(error).__name__}: {error}") from error
+            raise PluginError(f"plugin {self.name!r} failed: {type(error).__name__}: {error}") from error
         if returned is not None:
             raise PluginError(
-                f"plug-in {self.name!r} returned {type(returned).__name__}; it must fill {self.parameters[-1]!r} "
+                f"plugin {self.name!r} returned {type(returned).__name__}; it must fill {self.parameters[-1]!r} "
                 f"in place, as in {self.parameters[-1]}[:] = ..."
             )
 
@@ -202,7 +269,7 @@ class UserPlugin:
             values = np.asarray(self.declared[name].read(decision.nodes))
             if values.shape[:1] != (len(decision.nodes),):
                 raise PluginError(
-                    f"plug-in {self.name!r}: input {name!r} has shape {values.shape}, not ({len(decision.nodes)},)"
+                    f"plugin {self.name!r}: input {name!r} has shape {values.shape}, not ({len(decision.nodes)},)"
                 )
             return _read_only(values)
         source, _, column = name.partition("_")
@@ -212,11 +279,11 @@ class UserPlugin:
             return whole
         columns = decision.schema.columns
         if column not in columns:
-            raise UnknownName(f"column of plug-in {self.name!r}", column, columns)
+            raise UnknownName(f"column of plugin {self.name!r}", column, columns)
         return np.asarray(whole[columns.index(column)])
 
     def arguments(self) -> dict[str, Any]:
-        """The inputs declared and a hash of the code, for manifests."""
+        """Return the declared inputs and a hash of the code, for manifests."""
         declared = {name: item.describe for name, item in self.declared.items()}
         return {**declared, "code_sha256": code_hash(self.function)}
 
@@ -225,14 +292,14 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
     parameters = tuple(inspect.signature(function).parameters)
     called = str(name or getattr(function, "__name__", type(function).__name__))
     if not parameters or parameters[-1] != out:
-        raise PluginError(f"plug-in {called!r}: its last parameter must be {out!r}, to be filled; it has {parameters}")
+        raise PluginError(f"plugin {called!r}: its last parameter must be the output {out!r}; got {parameters}")
     for key, value in declared.items():
         if not isinstance(value, NodeInput):
             raise PluginError(
-                f"plug-in {called!r}: {key}={value!r} is no input; use k8slab.label(...), taint(...) or array(...)"
+                f"plugin {called!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or array(...)"
             )
         if key not in parameters:
-            raise PluginError(f"plug-in {called!r} declares {key!r} but its function has only {parameters}")
+            raise PluginError(f"plugin {called!r} declares {key!r} but its function has only {parameters}")
     for parameter in parameters[:-1]:
         known = parameter in declared or any(
             parameter == common or parameter.startswith(f"{common}_") for common in _COMMON_INPUTS
@@ -240,14 +307,14 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
         if not known:
             examples = [*_COMMON_INPUTS, *(f"free_{column_of(resource)}" for resource in ("cpu", "memory"))]
             raise UnknownName(
-                f"input of plug-in {called!r}", parameter, [*declared, *examples], "Declare others in the decorator."
+                f"input of plugin {called!r}", parameter, [*declared, *examples], "Declare others in the decorator."
             )
     return UserPlugin(called, function, parameters, dict(declared))
 
 
 @dataclass(frozen=True, eq=False)
 class UserScore:
-    """A user's score, with its weight; whole numbers keep it on the fast paths."""
+    """A user score plugin with its weight. Integer values keep it eligible for the compiled paths."""
 
     plugin: UserPlugin
     weight: float
@@ -256,54 +323,54 @@ class UserScore:
 
     @property
     def name(self) -> str:
-        """The function's name, or the one given."""
+        """The plugin's name; by default that of the function."""
         return self.plugin.name
 
     def raw(self, decision: Decision) -> Floats:
-        """float64[N]. Raises PluginError for NaN or infinity."""
+        """Return the score of each node, float64[N]. Raises PluginError for NaN or infinity."""
         score = np.full(len(decision.nodes), np.nan)
         self.plugin.run(decision, score)
         wrong = np.flatnonzero(~np.isfinite(score))
         if len(wrong):
             first = int(wrong[0])
             raise PluginError(
-                f"plug-in {self.name!r} left {score[first]} as the score of {len(wrong):,} of {len(score):,} nodes, "
+                f"plugin {self.name!r} left {score[first]} as the score of {len(wrong):,} of {len(score):,} nodes, "
                 f"first {decision.nodes.names[first]!r}, for pod {decision.pods.names[decision.pod]!r}; "
                 "every node needs a finite number"
             )
         return score
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """As kube-scheduler's default normalisation, where the plug-in asked for it."""
+        """Apply kube-scheduler's default normalization if the plugin enables it."""
         if self.normalizing is None:
             return raw
         return scaled_to_100(raw, decision.feasible, lowest_best=self.normalizing == "lowest")
 
     def arguments(self) -> dict[str, Any]:
-        """The inputs declared, how it is normalised and a hash of the code, for manifests."""
+        """Return the declared inputs, the normalization and a hash of the code, for manifests."""
         normalized = {} if self.normalizing is None else {"normalize": self.normalizing}
         return {**self.plugin.arguments(), **normalized}
 
 
 @dataclass(frozen=True, eq=False)
 class UserFilter:
-    """A user's filter: nodes where it leaves False can't have the pod."""
+    """A user filter plugin. It rejects the nodes for which the function sets False."""
 
     plugin: UserPlugin
 
     @property
     def name(self) -> str:
-        """The function's name, or the one given."""
+        """The plugin's name; by default that of the function."""
         return self.plugin.name
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes that the function refused."""
+        """Return the nodes that the function rejects."""
         feasible = np.ones(len(decision.nodes), dtype=np.bool_)
         self.plugin.run(decision, feasible)
         return [Refusal(f"refused by {self.name}", ~feasible)]
 
     def arguments(self) -> dict[str, Any]:
-        """The inputs declared and a hash of the code, for manifests."""
+        """Return the declared inputs and a hash of the code, for manifests."""
         return self.plugin.arguments()
 
 
@@ -315,22 +382,53 @@ def score_plugin(
     normalize: Normalize = None,
     **inputs: NodeInput,
 ) -> Any:
-    """Make a score of a function of arrays that fills its last parameter, `score`.
+    """Decorator that turns a function of arrays into a score plugin.
 
-    The function names what it needs: `allocatable`, `requested`, `used` (requested
-    once the pod is there), `free`: int64[R, N]; `request`: int64[R]; one resource of
-    these as `free_cpu_milli`: [N]; and what the decorator declares with
-    `k8slab.label`, `taint` or `array`: [N]. Higher is better; the total is the sum of
-    weight * score. normalize="highest" scales the highest feasible score to 100,
-    "lowest" turns it round. Raises PluginError for a function it can't use.
+    The function fills its last parameter, `score` (float64[N]), in place. Higher is better, and a node's total is the
+    sum of weight * score. The names of the other parameters select their inputs:
 
+    - `allocatable`, `requested`, `free`, and `used` (requested plus the pod's request): int64[R, N]
+    - `request`: int64[R]
+    - one resource of any of these, such as `free_cpu_milli`: int64[N], or a scalar for `request`
+    - a name declared in `inputs`: [N]
+
+    Parameters
+    ----------
+    function : callable, optional
+        The function. Omit it to pass options, as in ``@score_plugin(weight=2)``.
+    weight : float, default 1
+        The non-negative weight of the score.
+    name : str, optional
+        The plugin's name. By default the function's name.
+    normalize : {"highest", "lowest"}, optional
+        "highest" scales the scores so that the highest feasible one is 100. "lowest" subtracts that result from 100, so
+        that the lowest raw score is best. By default the scores are used as they are.
+    **inputs : NodeInput
+        Additional per-node inputs from `label`, `taint` or `array`.
+
+    Returns
+    -------
+    Score or callable
+        The plugin for `Policy.with_score`, or a decorator if `function` is omitted.
+
+    Raises
+    ------
+    PluginError
+        If the last parameter is not `score`, or a declared input is invalid.
+    UnknownName
+        If a parameter is neither a standard input nor declared.
+    InputError
+        If `weight` or `normalize` is invalid.
+
+    Examples
+    --------
     >>> @score_plugin(weight=2, spot=label("spot") == "true")
     ... def prefer_spot(spot, score):
     ...     score[:] = np.where(spot, 100.0, 0.0)
     >>> prefer_spot.name, prefer_spot.weight
     ('prefer_spot', 2)
     """
-    _check_weight(name or "score plug-in", weight)
+    _check_weight(name or "score plugin", weight)
     if normalize not in (None, "highest", "lowest"):
         raise InputError(f'normalize={normalize!r} is not one of None, "highest", "lowest"')
 
@@ -341,10 +439,34 @@ def score_plugin(
 
 
 def filter_plugin(function: Callable[..., Any] | None = None, *, name: str | None = None, **inputs: NodeInput) -> Any:
-    """Make a filter of a function that sets its last parameter, `feasible`, False where a pod can't go.
+    """Decorator that turns a function of arrays into a filter plugin.
 
-    feasible : bool[N], True at first. The other parameters are as in `score_plugin`.
+    The function's last parameter, `feasible` (bool[N]), starts as all True. The function sets it to False for the nodes
+    that it rejects. Its other parameters are as in `score_plugin`.
 
+    Parameters
+    ----------
+    function : callable, optional
+        The function. Omit it to pass options, as in ``@filter_plugin(name="rack")``.
+    name : str, optional
+        The plugin's name. By default the function's name.
+    **inputs : NodeInput
+        Additional per-node inputs from `label`, `taint` or `array`.
+
+    Returns
+    -------
+    Filter or callable
+        The plugin for `Policy.with_filter`, or a decorator if `function` is omitted.
+
+    Raises
+    ------
+    PluginError
+        If the last parameter is not `feasible`, or a declared input is invalid.
+    UnknownName
+        If a parameter is neither a standard input nor declared.
+
+    Examples
+    --------
     >>> @filter_plugin(rack=label("rack"))
     ... def has_rack(rack, feasible):
     ...     feasible[:] = rack != None
@@ -360,4 +482,4 @@ def filter_plugin(function: Callable[..., Any] | None = None, *, name: str | Non
 
 def _check_weight(name: str, weight: float) -> None:
     if not isinstance(weight, int | float | np.number) or not np.isfinite(weight) or weight < 0:
-        raise InputError(f"weight of {name!r} is {weight!r}; it must be a number from 0 up")
+        raise InputError(f"weight of {name!r} is {weight!r}; expected a finite, non-negative number")

@@ -1,4 +1,4 @@
-"""The cluster as columns: the one truth that everything reads and only its verbs write."""
+"""The columnar cluster state, which is the single source of truth, and the journal of its mutations."""
 
 from k8slab._lazy import lazy_getattr
 from k8slab.domain.ports import VERBS

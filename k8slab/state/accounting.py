@@ -1,4 +1,4 @@
-"""What pods hold of their nodes: charged when they are bound, given back when they go."""
+"""Resource accounting: a node is charged when a pod is bound, and credited when the pod leaves."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from k8slab.state.queries import FEW, StateQueries
 
 
 class Holding(StateQueries):
-    """The one place where requested amounts, devices and the times of running pods change together."""
+    """Keeps requested amounts, device allocations and pod timestamps consistent with each other."""
 
     def _holding(self, pod_rows: PodRows, act: str) -> Ints:
         pods = self._alive_pods(pod_rows)
         for pod in pods[self.pod_node[pods] < 0][:1].tolist():
-            raise StateConflict(f"cannot {act} pod {self.pod_name(pod)!r}: {self._condition(pod)}, on no node")
+            raise StateConflict(f"cannot {act} pod {self.pod_name(pod)!r}: {self._condition(pod)}, not bound")
         return pods
 
     def _start(self, pods: Ints, now_ns: int) -> None:
-        """The containers of pods run from now on, if there is a clock to say when that is."""
+        """Record that the pods' containers start now. Does nothing if the state has no clock."""
         if self._clock is not None:
-            # A pod that was seen to run before keeps the instant that was told.
+            # A pod with an earlier observed start time keeps that time.
             self._pod_started.view[pods] = np.minimum(self._pod_started.view[pods], now_ns)
             self._pod_runs.view[pods] = now_ns
             self._pod_ready.view[pods] = now_ns + self._pod_startup.view[pods]
             self._pod_unready.view[pods] = now_ns
 
     def _note_unready(self, pods: Ints, ready_ns: int | Ints) -> None:
-        """Pods that are ready now and, with this for their `pod_ready_ns`, won't be."""
+        """Record the transition time of pods that are ready now but not under the new `ready_ns`."""
         now_ns = self._now()
         ceases = (self._pod_ready.view[pods] <= now_ns) & (ready_ns > np.int64(now_ns))
         self._pod_unready.view[pods[ceases]] = now_ns
 
     def _charge(self, pods: Ints, nodes: Ints, force: bool) -> None:
         if len(pods) <= FEW:
-            # A node stands once for each of its pods, each time with what all of them request.
+            # A node appears once per pod, each time with the total request of its pods in this batch.
             charge, touched = self.pod_request.take(pods, axis=0).T @ (nodes[:, None] == nodes), nodes
         else:
             touched, where = np.unique(nodes, return_inverse=True)
@@ -54,7 +54,7 @@ class Holding(StateQueries):
         self.requested[:, touched] = after
 
     def _refuse_overcommit(self, act: str, pods: Ints, nodes: Ints, touched: Ints, charge: Ints, after: Ints) -> None:
-        # As Kubernetes: a pod that asks for nothing of an over-committed resource still fits.
+        # As in Kubernetes, a pod that requests none of an overcommitted resource still fits.
         over = (charge > 0) & (after > self.allocatable[:, touched])
         if np.count_nonzero(over):
             resource, place = np.argwhere(over)[0].tolist()

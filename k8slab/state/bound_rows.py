@@ -1,4 +1,10 @@
-"""Which pods may be bound, and where: of half a million that come few are there at once."""
+"""An index of bound pods by node, which avoids scanning all pod rows.
+
+A run may have half a million pod rows, of which few are bound at any time. The index is an array of (node, pod) pairs
+sorted by node, plus an unsorted buffer of the pods bound since the last sort. Together they are a superset of the bound
+pods, so lookups filter them against `pod_node`. When the buffer is full, the index is sorted again and drops the pods
+that have left. A lookup costs a binary search plus a scan of the buffer.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +16,12 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.state.journal import Journal
 
-# So many pods may be bound, at least, before those that left are forgotten.
+# The minimum size of the buffer: at least this many bindings happen between two sorts.
 _FEW: Final = 512
 
 
 class BoundRows:
-    """Rows among which all bound pods are: by the node they were on at the last sorting, and those bound since."""
+    """A superset of the bound pods: those sorted by node at the last rebuild, and those bound since."""
 
     def __init__(self, bound: npt.ArrayLike = ()) -> None:
         """Start with the pods that were bound before the journal's first entry."""
@@ -24,11 +30,11 @@ class BoundRows:
         self._recent = np.array(bound, dtype=np.int64)
         self._count = len(self._recent)
         self._known = 0
-        # By node, what was answered since anything happened: who takes one away asks several times.
+        # Lookup results by node since the last mutation. Removing a node repeats the same lookup several times.
         self._answered: dict[int, list[int]] = {}
 
     def read(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
-        """Take in whom the journal says were bound since the last time."""
+        """Add the pods that the journal shows as bound since the last call."""
         if self._known == len(journal):
             return
         self._answered.clear()
@@ -37,7 +43,7 @@ class BoundRows:
         stop = self._count + len(recent)
         if stop > len(self._recent):
             rows = np.concatenate([self.all(), recent])
-            # One number for node and row, sorted: np.unique and an argsort take ten times as long.
+            # Sort one combined (node, row) key. np.unique with an argsort takes ten times as long.
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
             self._rows, self._nodes = keys & 0xFFFF_FFFF, keys >> 32
@@ -47,11 +53,11 @@ class BoundRows:
         self._count = stop
 
     def all(self) -> Ints:
-        """int64[]: all of them, some twice."""
+        """Return all indexed pod rows, possibly with duplicates."""
         return np.concatenate([self._rows, self._recent[: self._count]])
 
     def on(self, node_row: int, pod_node: npt.NDArray[np.int32]) -> Ints:
-        """int64[]: those that are on one node, by row."""
+        """Return the rows of the pods that are bound to a node, ascending."""
         if node_row not in self._answered:
             first, stop = self._nodes.searchsorted((node_row, node_row + 1)).tolist()
             rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])

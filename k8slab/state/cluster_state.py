@@ -1,4 +1,4 @@
-"""ClusterState: the columns of nodes and pods, and the only verbs that write them."""
+"""ClusterState: the node and pod columns, and the only mutations that write them."""
 
 from __future__ import annotations
 
@@ -18,25 +18,44 @@ from k8slab.state.journal import Journal
 from k8slab.state.node_mutations import NodeVerbs
 from k8slab.state.pod_mutations import PodVerbs
 
-# What `play` carries out, as its kernel numbers it.
+# The kernel's code for each event type that `play` supports.
 _KINDS: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
 _PLAYED: Final = np.array([_KINDS.get(verb, -1) for verb in VERBS], dtype=np.int8)
 _VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VERBS])
 
 
 class ClusterState(NodeVerbs, PodVerbs):
-    """Nodes and pods as columns; a dozen verbs are the only writers, each asserts its rule.
+    """The nodes and pods of a cluster, stored as columns.
 
-    Row numbers are stable until `compact` is called: a removed node or pod keeps its
-    row with `alive` False. requested = requests of bound pods + foreign usage.
-    Of devices that pods share, such as GPUs, it knows who holds which; see k8slab.domain.devices.
-    Every verb takes `lock`, and a verb that raises has changed nothing. Arrays
-    read from here are views: hold `lock` while reading them beside a writer, and
-    never write them.
+    Only the mutation methods write the columns. Each one takes `lock`, checks its preconditions, and changes nothing if
+    it raises. Arrays read from the state are views: never write them, and hold `lock` while reading them if another
+    thread may write.
 
-    schema : the resources, in row order
-    clock  : `now()` in int64 nanoseconds stamps the journal; 0 for ever without one
+    Row numbers are stable until `compact` is called. A removed node or pod keeps its row, with `node_alive` or
+    `pod_alive` set to False. A node's `requested` is the sum of its bound pods' requests and `foreign`, the usage that
+    is not attributed to a pod. For shared devices such as GPUs, the state also records which devices each pod holds;
+    see `k8slab.domain.devices`.
 
+    In array shapes, R is the number of resources, N of node rows, P of pod rows, and D of devices per node.
+
+    Parameters
+    ----------
+    schema : ResourceSchema, optional
+        The resources, in row order. By default `ResourceSchema()`.
+    clock : object with a `now()` method, optional
+        The source of the journal's timestamps, in nanoseconds. Without a clock, every timestamp is 0.
+
+    Attributes
+    ----------
+    schema : ResourceSchema
+        The resources, in row order.
+    lock : threading.RLock
+        The lock that guards the columns and the journal.
+    journal : Journal
+        The log of mutations.
+
+    Examples
+    --------
     >>> state = ClusterState()
     >>> node = state.add_nodes(["n"], state.schema.vector({"cpu": 4000, "memory": 2**33, "pods": 110})[:, None])
     >>> pod = state.add_pods(["p"], state.schema.vector({"cpu": 500, "memory": 2**29, "pods": 1})[None])
@@ -54,21 +73,34 @@ class ClusterState(NodeVerbs, PodVerbs):
         *,
         force: bool = False,
     ) -> None:
-        """Carry out what happened at many instants, in order: pods arrive, are bound, and succeed; nodes come.
+        """Apply a sequence of timed pod arrivals, bindings, completions and node additions.
 
-        As `arrive`, `bind`, `finish` and `add_nodes` called one after another at these instants, but
-        compiled, and the clock isn't asked. Each pod may be bound once and end once; nodes that come were
-        given their rows before, by `add_nodes` with there=False.
+        The result equals that of calling `arrive`, `bind`, `finish` and `add_nodes` at these times, but the loop is
+        compiled and does not read the clock. Each pod may be bound once and finish once. The rows of new nodes must be
+        reserved beforehand with ``add_nodes(..., there=False)``.
 
-        at_ns : int64[K], sorted. verbs : int8[K], codes into VERBS of POD_ADDED, BOUND, FINISHED and NODE_ADDED.
-        pod_rows, node_rows : int64[K]; the node is -1 for POD_ADDED, the pod for NODE_ADDED.
+        Parameters
+        ----------
+        at_ns : int64[K]
+            The time of each event in nanoseconds, sorted.
+        verbs : int8[K]
+            The type of each event: the index in `VERBS` of POD_ADDED, BOUND, FINISHED or NODE_ADDED.
+        pod_rows : int64[K]
+            The pod of each event; -1 for NODE_ADDED.
+        node_rows : int64[K]
+            The node of each event; -1 for POD_ADDED.
+        force : bool, default False
+            Bind pods even if that overcommits their node.
 
-        Raises StateConflict for the first that isn't legal, and then nothing has changed.
+        Raises
+        ------
+        StateConflict
+            For the first invalid event. No event is applied in that case.
         """
         with self.lock:
             kinds, firsts = _PLAYED.take(verbs), np.empty(len(verbs), dtype=np.int64)
             entries = kernels.pod_events.batches(at_ns, kinds, firsts)
-            assert entries >= 0, f"instants aren't sorted, or one of {sorted({VERBS[v] for v in verbs})} isn't played"
+            assert entries >= 0, f"unsorted times, or an unsupported event type in {sorted({VERBS[v] for v in verbs})}"
             columns = kernels.pod_events.Cluster(
                 self._allocatable.whole, self._requested.whole, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
@@ -78,8 +110,8 @@ class ClusterState(NodeVerbs, PodVerbs):
             if wrong >= 0:
                 raise StateConflict(
                     f"cannot play {VERBS[verbs[wrong]]} of pod row {pod_rows[wrong]} on node row {node_rows[wrong]} at "
-                    f"{at_ns[wrong]:,} ns, after the {wrong:,} before it: the pod doesn't wait, isn't there, or the "
-                    "node hasn't the room"
+                    f"{at_ns[wrong]:,} ns (event {wrong:,}): the pod is not pending, does not exist, or does not "
+                    "fit on the node"
                 )
             self.journal.append_many(firsts[:entries], at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
 
@@ -102,7 +134,13 @@ class ClusterState(NodeVerbs, PodVerbs):
             self.journal = Journal(dropped=self.version)
 
     def check(self) -> None:
-        """Recompute every aggregate the slow way and assert that the columns agree."""
+        """Recompute every aggregate from the pod rows, and compare it with the stored columns.
+
+        Raises
+        ------
+        AssertionError
+            If an invariant of the state is violated.
+        """
         with self.lock:
             check(self)
             self._devices.check(self.pod_node)

@@ -1,4 +1,4 @@
-"""The columns of nodes and pods: what ClusterState holds, and the views that others read."""
+"""The storage of ClusterState and its read-only views."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class _Clock(Protocol):
 
 
 class StateColumns:
-    """Nodes and pods as columns, and nothing that writes them but what appends to the journal."""
+    """The node and pod columns and the journal. Subclasses add the queries and mutations."""
 
     def __init__(self, schema: ResourceSchema | None = None, *, clock: _Clock | None = None) -> None:
         self.schema = schema if schema is not None else ResourceSchema()
@@ -78,7 +78,13 @@ class StateColumns:
         self._lowest_priority = 2**31 - 1
 
     def ever_bound(self) -> Ints:
-        """Rows among which all bound pods are, some twice: of half a million that come few are there at once."""
+        """Return a superset of the rows of the bound pods, without scanning every pod row.
+
+        Returns
+        -------
+        int64[n]
+            Pod rows. They may contain duplicates and pods that have since left their node.
+        """
         self._bound.read(self.journal, self.pod_node)
         return self._bound.all()
 
@@ -91,135 +97,136 @@ class StateColumns:
 
     @property
     def lowest_priority(self) -> int:
-        """No pod here ever had a lower one."""
+        """A lower bound on the priority of every pod that the state has ever held."""
         return self._lowest_priority
 
     @property
     def node_count(self) -> int:
-        """Rows given to nodes so far, removed ones included."""
+        """The number of node rows, including removed nodes."""
         return len(self._node_alive.view)
 
     @property
     def pod_count(self) -> int:
-        """Rows given to pods so far, removed ones included."""
+        """The number of pod rows, including removed pods."""
         return len(self._pod_alive.view)
 
     @property
     def node_alive(self) -> npt.NDArray[np.bool_]:
-        """bool[N]: not removed."""
+        """bool[N]: whether each node exists, that is, has joined and has not been removed."""
         return self._node_alive.view
 
     @property
     def node_state(self) -> npt.NDArray[np.int8]:
-        """int8[N]: code into domain.models.NODE_STATES."""
+        """int8[N]: each node's state, as an index into `domain.models.NODE_STATES`."""
         return self._node_state.view
 
     @property
     def allocatable(self) -> Ints:
-        """int64[R, N]: what pods may use of a node."""
+        """int64[R, N]: the amount of each resource that is available to pods."""
         return self._allocatable.view
 
     @property
     def requested(self) -> Ints:
-        """int64[R, N]: requests of bound pods, and foreign usage."""
+        """int64[R, N]: the requests of bound pods plus the unattributed usage, `foreign`."""
         return self._requested.view
 
     @property
     def foreign(self) -> Ints:
-        """int64[R, N]: usage that no pod known here explains."""
+        """int64[R, N]: the usage that is not attributed to any pod in this state."""
         return self._foreign.view
 
     @property
     def pod_alive(self) -> npt.NDArray[np.bool_]:
-        """bool[P]: not removed."""
+        """bool[P]: whether each pod exists, that is, has arrived and has not been removed."""
         return self._pod_alive.view
 
     @property
     def pod_phase(self) -> npt.NDArray[np.int8]:
-        """int8[P]: code into domain.models.POD_PHASES."""
+        """int8[P]: each pod's phase, as an index into `domain.models.POD_PHASES`."""
         return self._pod_phase.view
 
     @property
     def pod_node(self) -> npt.NDArray[np.int32]:
-        """int32[P]: the node a pod holds resources of, -1 for none."""
+        """int32[P]: the node on which each pod holds resources, or -1."""
         return self._pod_node.view
 
     @property
     def pod_last_node(self) -> npt.NDArray[np.int32]:
-        """int32[P]: the node a pod was last bound to, -1 if never."""
+        """int32[P]: the node to which each pod was last bound, or -1 if it has never been bound."""
         return self._pod_last_node.view
 
     @property
     def pod_request(self) -> Ints:
-        """int64[P, R]"""
+        """int64[P, R]: each pod's resource requests."""
         return self._pod_request.view
 
     @property
     def pod_priority(self) -> npt.NDArray[np.int32]:
-        """int32[P]"""
+        """int32[P]: each pod's priority."""
         return self._pod_priority.view
 
     @property
     def node_devices(self) -> Devices:
-        """Capacity, use and slots of each device, int64[N, D] each; D = 0 where nobody has any."""
+        """The capacity, usage and MIG slots of each device, int64[N, D] each. D is 0 if no node has devices."""
         return self._devices.nodes
 
     @property
     def pod_devices(self) -> Held:
-        """What pods hold of their node's devices, int32[P, D] each."""
+        """The units and MIG slots that each pod holds on its node's devices, int32[P, D] each."""
         return self._devices.pods
 
     @property
     def pod_leaving(self) -> npt.NDArray[np.int8]:
-        """int8[P]: code into domain.columns.LEAVING."""
+        """int8[P]: whether and why each pod is terminating, as an index into `LEAVING`."""
         return self._pod_leaving.view
 
     @property
     def pod_started(self) -> Ints:
-        """int64[P]: when a pod was bound last, by the state's clock; NOT_STARTED if it is on no node."""
+        """int64[P]: the time in nanoseconds at which each pod was last bound; `NOT_STARTED` if it has no node."""
         return self._pod_started.view
 
     @property
     def pod_nominated(self) -> npt.NDArray[np.int32]:
-        """int32[P]: the node that a waiting pod was promised, -1 for none."""
+        """int32[P]: the nominated node of each pending pod, or -1."""
         return self._pod_nominated.view
 
     @property
     def pod_owner(self) -> npt.NDArray[np.int32]:
-        """int32[P]: the number of the workload that a pod belongs to, -1 for none."""
+        """int32[P]: the index of the workload that owns each pod, or -1."""
         return self._pod_owner.view
 
     @property
     def pod_runs_ns(self) -> Ints:
-        """int64[P]: since when a pod's containers run, or from when on if that lies ahead; NEVER if they don't."""
+        """int64[P]: the time, possibly in the future, from which each pod's containers run; else `NEVER`."""
         return self._pod_runs.view
 
     @property
     def pod_ready_ns(self) -> Ints:
-        """int64[P]: since when a pod is ready, or from when on if that lies ahead; NEVER if it isn't."""
+        """int64[P]: the time, possibly in the future, from which each pod is ready; else `NEVER`."""
         return self._pod_ready.view
 
     @property
     def pod_startup_ns(self) -> Ints:
-        """int64[P]: how long after its containers' start a pod is ready."""
+        """int64[P]: the delay between the start of each pod's containers and its readiness."""
         return self._pod_startup.view
 
     @property
     def pod_unready_ns(self) -> Ints:
-        """int64[P]: when a pod was ready last, or came to its node if it never was ready there; NEVER on no node.
+        """int64[P]: the time at which each pod last stopped being ready; `NEVER` if it has no node.
 
-        While it isn't ready, this is when its Ready condition changed last.
+        For a pod that has never been ready on its node, this is the time of binding. While a pod is not ready, this is
+        the last transition time of its Ready condition.
         """
         return self._pod_unready.view
 
     @property
     def pod_restarts(self) -> npt.NDArray[np.int32]:
-        """int32[P]: how often a pod's containers were started again on the node where it is, or as was observed."""
+        """int32[P]: the number of container restarts on each pod's current node, counted or observed."""
         return self._pod_restarts.view
 
     @property
     def version(self) -> int:
-        """How many verbs were carried out: `changes(version)` is empty until the next one."""
+        """The number of mutations so far. `changes(version)` is empty until the next mutation."""
         return self.journal.entries
 
     @property
@@ -235,21 +242,43 @@ class StateColumns:
             return self._pod_names.snapshot()
 
     def node_name(self, node_row: int) -> str:
-        """The name of one node row."""
+        """Return the name of a node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+
+        Returns
+        -------
+        str
+            The name, even if the node has been removed.
+        """
         return self._node_names[node_row]
 
     def pod_name(self, pod_row: int) -> str:
-        """The name of one pod row."""
+        """Return the name of a pod.
+
+        Parameters
+        ----------
+        pod_row : int
+            The pod's row.
+
+        Returns
+        -------
+        str
+            The name, even if the pod has been removed.
+        """
         return self._pod_names[pod_row]
 
     @property
     def objects(self) -> ApiObjects:
-        """The namespaces, services, controllers and budgets that policies see; the same value until it is replaced."""
+        """The namespaces, services, controllers and budgets that policies see; the same object until replaced."""
         return self._objects
 
     @property
     def clock(self) -> _Clock | None:
-        """What the journal is dated by; None, and all is at 0, where nobody asks for times."""
+        """The clock that timestamps the journal, or None if every timestamp is 0."""
         return self._clock
 
     def _now(self) -> int:

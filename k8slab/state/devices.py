@@ -1,4 +1,4 @@
-"""The device columns of a state: which devices nodes have, and which of them each bound pod holds."""
+"""The device columns of ClusterState: each node's devices, and each bound pod's allocation."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from k8slab.state.tables import Grid
 
 
 class DeviceLedger:
-    """Devices by node and by pod, for ClusterState, which decides who comes and goes.
+    """Device accounting by node and by pod. ClusterState calls it as pods are bound and released.
 
-    used = what the pods bound there hold. A pod may hold less than it asks, where its node was
-    overcommitted; and parts of several devices, where a policy that tells devices apart by
-    nothing put it on a node of which no single one would do.
+    A device's usage is the sum of its pods' allocations. A pod may hold less than it requests if its node was
+    overcommitted. It may hold parts of several devices if a policy that pools GPUs placed it on a node where no single
+    device fits it.
     """
 
     def __init__(self, schema: ResourceSchema) -> None:
@@ -42,16 +42,16 @@ class DeviceLedger:
 
     @property
     def nodes(self) -> Devices:
-        """Views, N nodes."""
+        """Views of the capacity, usage and slots, int64[N, D] each."""
         return Devices(self._capacity.view, self._used.view, self._slots.view)
 
     @property
     def pods(self) -> Held:
-        """Views, P pods; 0 for pods on no node."""
+        """Views of the allocations, int32[P, D] each; 0 for unbound pods."""
         return Held(self._held.view, self._held_slots.view)
 
     def add_nodes(self, allocatable: Ints) -> None:
-        """More nodes, nothing of them taken. allocatable : int64[R, n]"""
+        """Append nodes with idle devices. `allocatable` is int64[R, n]."""
         for grid in (self._capacity, self._used, self._slots):
             grid.extend(allocatable.shape[1])
         if not self._any:
@@ -62,14 +62,14 @@ class DeviceLedger:
             self._capacity.view[-len(capacity) :, : capacity.shape[1]] = capacity
 
     def set_capacity(self, node: int, allocatable: Ints) -> None:
-        """A node has other devices now; what pods hold of those that are gone they keep. allocatable : int64[R]"""
+        """Update a node's devices from `allocatable`, int64[R]. Pods keep their units on removed devices."""
         capacity = device_capacity(self._names, allocatable[:, None])[0]
         self._widen(len(capacity))
         self._capacity.view[node] = 0
         self._capacity.view[node, : len(capacity)] = capacity
 
     def add_pods(self, count: int) -> None:
-        """More pods, which hold nothing."""
+        """Append pods that hold no devices."""
         self._held.extend(count)
         self._held_slots.extend(count)
 
@@ -91,15 +91,17 @@ class DeviceLedger:
         given: npt.ArrayLike | None,
         force: bool,
     ) -> Held | None:
-        """What pods that come to these nodes would hold, one after the other; changes nothing. None if nothing.
+        """Return the allocations that pods would get on these nodes, in order, or None if they get no devices.
+
+        Nothing is changed.
 
         requests : int64[n, R]
-        slicings : by node row, the label of how its devices are cut; None if nobody has it
-        slices   : the pods' label of which slice they want
-        given    : int[n, D], units of each device, instead of the default rule
+        slicings : each node's MIG layout label; None if no node has the label
+        slices   : each pod's MIG profile label; None if no pod has the label
+        explicit : int[n, D]  units of each device, which override the default rule
 
-        Raises InputError for units of devices that the pods don't ask for, and unless `force`
-        NotEnoughCapacity for a device that has them not free.
+        Raises InputError if `explicit` assigns devices to a pod that requests none. Unless `force` is set, raises
+        NotEnoughCapacity if it exceeds a device's free units.
         """
         if not self._any:
             return None
@@ -109,7 +111,7 @@ class DeviceLedger:
         asked = None if given is None else self._given(nodes, wants, np.asarray(given, dtype=np.int64), force)
         if asked is not None and slicings is None:
             return Held(asked, np.zeros_like(asked))
-        # Pods of one batch see one another's: on copies, as the batch may yet be refused.
+        # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
         touched, place = np.unique(nodes, return_inverse=True)
         capacity, used, slots = (column[touched] for column in self.nodes)
         width = self._capacity.width
@@ -122,7 +124,7 @@ class DeviceLedger:
                 profile = (slices[row] if slices is not None else None) or ""
                 among = capacity[at] if own is None else np.where(own > 0, capacity[at], 0)
                 device, bits = sliced(slicing, slots[at], among, profile, want)
-                if bits:  # else no device has the slice free, and it holds none
+                if bits:  # otherwise no device has the slice free, and the pod holds none
                     held.amounts[row, device] = slicing.milli_of(bits)
                     held.slots[row, device] = bits
             elif own is not None:
@@ -139,13 +141,13 @@ class DeviceLedger:
         width = self._capacity.width
         if amounts.ndim != 2 or len(amounts) != len(nodes) or amounts.shape[1] > width:
             wanted = f"({len(nodes)}, {width}): units of each device"
-            raise InputError(f"devices have shape {amounts.shape}; wanted {wanted}")
+            raise InputError(f"devices have shape {amounts.shape}; expected {wanted}")
         odd = (amounts < 0).any(axis=1) | ((amounts > 0).any(axis=1) & (wants == 0))
         if odd.any():
             row = int(np.argmax(odd))
             raise InputError(
-                f"devices[{row}] is {amounts[row].tolist()}; wanted units of devices that the pod asks, "
-                f"{int(wants[row]):,} in all"
+                f"devices[{row}] is {amounts[row].tolist()}; expected non-negative units for the pod's request of "
+                f"{int(wants[row]):,} in total"
             )
         touched, place = np.unique(nodes, return_inverse=True)
         capacity, used, _ = (column[touched] for column in self.nodes)
@@ -163,16 +165,16 @@ class DeviceLedger:
         return full
 
     def hold(self, pods: Ints, nodes: Ints, held: Held | None) -> Ints | int:
-        """Pods take what `choose` gave; gives int64[n], the devices as bits, 0 where nothing is held."""
+        """Apply the result of `choose`. Return each pod's devices as a bit mask, int64[n], or 0 if there are none."""
         if held is None:
             return 0
         self._held.view[pods], self._held_slots.view[pods] = held
         np.add.at(self._used.view, nodes, held.amounts)
-        np.add.at(self._slots.view, nodes, held.slots)  # slots of one node are disjoint, so a sum joins them
+        np.add.at(self._slots.view, nodes, held.slots)  # a node's slots are disjoint, so their sum is their union
         return bits_of(held.amounts)
 
     def release(self, pods: Ints, nodes: Ints) -> None:
-        """Pods give back to these nodes what they hold."""
+        """Return the pods' allocations to these nodes."""
         if not self._held.width:
             return
         np.subtract.at(self._used.view, nodes, self._held.view[pods])
@@ -181,11 +183,11 @@ class DeviceLedger:
         self._held_slots.view[pods] = 0
 
     def check(self, pod_node: npt.NDArray[np.int32]) -> None:
-        """Recompute what is used the slow way, and that no slot is held twice."""
+        """Recompute device usage from the pods, and assert that it matches and no slot is held twice."""
         used, slots = np.zeros_like(self._used.view), np.zeros_like(self._slots.view)
         for pod, node in enumerate(pod_node.tolist()):
             amounts, bits = self._held.view[pod], self._held_slots.view[pod]
-            assert node >= 0 or not amounts.any(), f"pod row {pod} is on no node but holds {amounts.tolist()}"
+            assert node >= 0 or not amounts.any(), f"pod row {pod} is not bound but holds {amounts.tolist()}"
             if node >= 0:
                 assert (amounts >= 0).all(), f"pod row {pod} holds {amounts.tolist()} of node row {node}'s devices"
                 assert not (slots[node] & bits).any(), f"pod row {pod} holds slots of node row {node} that others hold"
@@ -194,6 +196,6 @@ class DeviceLedger:
         for column, expected in ((self._used.view, used), (self._slots.view, slots)):
             for node, device in np.argwhere(column != expected)[:1].tolist():
                 raise AssertionError(
-                    f"device {device} of node row {node} should have {expected[node, device]:,} taken but the column "
-                    f"says {column[node, device]:,}"
+                    f"device {device} of node row {node} should have {expected[node, device]:,} in use but the column "
+                    f"has {column[node, device]:,}"
                 )

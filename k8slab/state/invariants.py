@@ -1,4 +1,4 @@
-"""The invariants of a cluster's columns, recomputed the slow way."""
+"""Consistency checks of the state's columns."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from k8slab.state.columns import StateColumns
 
 
 def check(state: StateColumns) -> None:
-    """Recompute every aggregate the slow way and assert that the columns agree."""
+    """Recompute every aggregate from the pod rows, and assert that the stored columns agree."""
     with state.lock:
         _check_table("node", state.node_names, state.node_alive, state.node_state, len(NODE_STATES))
         _check_table("pod", state.pod_names, state.pod_alive, state.pod_phase, len(POD_PHASES))
@@ -27,15 +27,15 @@ def check(state: StateColumns) -> None:
         for resource, node_row in wrong[:1].tolist():
             raise AssertionError(
                 f"node row {node_row} should have {expected[resource, node_row]:,} of "
-                f"{state.schema.columns[resource]} requested but the column says "
+                f"{state.schema.columns[resource]} requested but the column has "
                 f"{state.requested[resource, node_row]:,}"
             )
         missed = np.setdiff1d(np.flatnonzero(state.pod_node >= 0), state.ever_bound())
-        assert not len(missed), f"pod row {missed[:1]} is bound, and nobody remembers that it was"
+        assert not len(missed), f"pod row {missed[:1]} is bound but missing from the index of bound pods"
         promised = (state.pod_nominated >= 0) & (~state.pod_alive | (state.pod_node >= 0))
-        assert not promised.any(), f"pod row {np.argmax(promised)} doesn't wait but was promised a node"
+        assert not promised.any(), f"pod row {np.argmax(promised)} is not pending but has a nominated node"
         assert (state.allocatable >= 0).all(), "a node has a negative amount allocatable"
-        assert (state.foreign >= 0).all(), "a node has negative foreign usage"
+        assert (state.foreign >= 0).all(), "a node has negative unattributed usage"
         assert (state.pod_request >= 0).all(), "a pod requests a negative amount"
 
 

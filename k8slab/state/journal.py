@@ -1,4 +1,4 @@
-"""What happened to the cluster, in order: the columns every history is read from."""
+"""The columnar log of cluster mutations, from which every history is derived."""
 
 from __future__ import annotations
 
@@ -24,14 +24,28 @@ _FIELDS: Final = (("time_ns", np.int64), ("verb", np.int8), ("pod_row", np.int64
 
 
 class Journal:
-    """An append-only record of verbs, as columns: 33 bytes a row; a batch of a million is one entry.
+    """An append-only, columnar log of state mutations.
 
-    time_ns  : int64  when, by the state's clock
-    verb     : int8   code into VERBS
-    pod_row  : int64  -1 where no pod is meant
-    node_row : int64  -1 where no node is meant
-    value    : int64  the new code of NODE_STATE, PHASE, FINISHED and LEAVING, READY's and RESTARTED's instant; of
-                      BOUND the bits of the devices that the pod got; else 0
+    Each mutation is one entry, and has one row of 33 bytes for each pod or node that it affects. The columns are::
+
+        time_ns  : int64  the time of the mutation, by the state's clock
+        verb     : int8   the event type, as an index into VERBS
+        pod_row  : int64  the pod, or -1
+        node_row : int64  the node, or -1
+        value    : int64  NODE_STATE, PHASE, FINISHED, LEAVING: the new code. READY, RESTARTED: a time.
+                          BOUND: the bit mask of the pod's devices. Otherwise 0.
+
+    Parameters
+    ----------
+    dropped : int, default 0
+        The number of earlier entries that a compaction dropped. Entries are numbered from here.
+
+    Attributes
+    ----------
+    entries : int
+        The number of entries so far, including dropped ones. `len(journal)` is the number of stored rows.
+    dropped : int
+        The number of entries that compaction dropped.
     """
 
     # The number of earlier entries that a compaction dropped. The class default serves older pickles.
@@ -43,17 +57,29 @@ class Journal:
         self._length = 0
         # The row at which each entry begins.
         self._first = array("q")
-        # How many verbs were recorded, a batch counting as one.
+        # A batch counts as one entry.
         self.entries = dropped
-        # The changes that were read last, and the number of the first.
+        # Cache of the most recently read changes, with the entry number of the first.
         self._told: tuple[int, list[Change]] = 0, []
 
     def __len__(self) -> int:
         return self._length
 
     def append(self, time_ns: int, verb: str, pod_rows: Rows = -1, node_rows: Rows = -1, value: Rows = 0) -> None:
-        """Record one verb on one row or on many."""
-        # -1 beside an array stands for each of its rows, so a batch of none is no entry.
+        """Record one mutation of one or many rows.
+
+        Parameters
+        ----------
+        time_ns : int
+            The time of the mutation in nanoseconds.
+        verb : str
+            The event type, one of `VERBS`.
+        pod_rows, node_rows : int or int64[n], default -1
+            The affected pods and nodes; -1 for none.
+        value : int or int64[n], default 0
+            The content of the `value` column; see `Journal`.
+        """
+        # A scalar is broadcast over the other argument's rows, so an empty batch adds no entry.
         rows = pod_rows if isinstance(pod_rows, np.ndarray) else node_rows
         count = rows.size if isinstance(rows, np.ndarray) else 1
         if count:
@@ -63,20 +89,34 @@ class Journal:
     def append_many(
         self, firsts: Ints, at_ns: Ints, verbs: npt.NDArray[np.int8], pod_rows: Rows, node_rows: Rows, value: Rows
     ) -> None:
-        """Record verbs of several instants, each on one row. firsts : where among them each entry begins"""
+        """Record several entries at once.
+
+        Parameters
+        ----------
+        firsts : int64[E]
+            The index, among the K new rows, at which each entry begins.
+        at_ns : int64[K]
+            The time of each row in nanoseconds.
+        verbs : int8[K]
+            The event type of each row, as an index into `VERBS`.
+        pod_rows, node_rows : int or int64[K]
+            The affected pods and nodes; -1 for none.
+        value : int or int64[K]
+            The content of the `value` column; see `Journal`.
+        """
         start = self._write(len(at_ns), at_ns, verbs, pod_rows, node_rows, value)
         self._first.frombytes((firsts + start).tobytes())
         self.entries = self.dropped + len(self._first)
 
     def _write(self, count: int, *given: Any) -> int:
-        """So many more rows, field by field; gives the first of them."""
+        """Append `count` rows, with one argument per column, and return the index of the first."""
         rows = slice(self._grow(count), self._length)
         time_ns, verb, pod, node, value = self._data
         time_ns[rows], verb[rows], pod[rows], node[rows], value[rows] = given
         return self._length - count
 
     def _grow(self, count: int) -> int:
-        """Make room for so many more rows; gives the first of them."""
+        """Reserve `count` more rows, and return the index of the first."""
         start = self._length
         self._length += count
         if self._length > len(self._data[0]):
@@ -87,10 +127,26 @@ class Journal:
         return start
 
     def changes(self, since: int) -> list[Change]:
-        """The verbs that were recorded, but for the first `since`; of a batch all rows at once."""
+        """Return the entries from number `since` onward.
+
+        Parameters
+        ----------
+        since : int
+            The number of entries to skip.
+
+        Returns
+        -------
+        list of `Change`
+            One item per entry, with all rows of its batch.
+
+        Raises
+        ------
+        StateConflict
+            If compaction has dropped some of these entries.
+        """
         if since >= self.entries:
             return []
-        # Several loops ask for the same few, one after another.
+        # Several controllers read the same few entries in turn, so they are cached.
         begin, told = self._told
         if not begin <= since <= begin + len(told) or len(told) > _FEW:
             begin, told = self._told = since, []
@@ -121,34 +177,94 @@ class Journal:
         return Change(time_ns, verb, pod_rows, node_rows, 0, value if np.count_nonzero(value) else None)
 
     def pods_since(self, since: int) -> Ints:
-        """int64[]: the pods of all verbs but the first `since`, in their order; -1 where none was meant."""
+        """Return the pods affected by the entries from number `since` onward.
+
+        Parameters
+        ----------
+        since : int
+            The number of entries to skip.
+
+        Returns
+        -------
+        int64[n]
+            The pod of each journal row, in order; -1 for a row without a pod.
+        """
         start = self._first[self._position(since)] if since < self.entries else self._length
         return self._data[2][start : self._length]
 
     def record(self, since: int) -> Record:
-        """All verbs but the first `since`, row by row."""
+        """Return the entries from number `since` onward, row by row.
+
+        Parameters
+        ----------
+        since : int
+            The number of entries to skip.
+
+        Returns
+        -------
+        `Record`
+            Views of the event type, pod, node and time columns.
+        """
         start = self._first[self._position(since)] if since < self.entries else self._length
         at_ns, verb, pod, node, _ = self._data
         rows = slice(start, self._length)
         return Record(verb[rows], pod[rows], node[rows], at_ns[rows])
 
     def pods_of(self, verb: str, since: int) -> Ints:
-        """int64[]: the pods of this verb's rows, but for the first `since` rows; in their order."""
+        """Return the pods of one event type, from a journal row onward.
+
+        Parameters
+        ----------
+        verb : str
+            The event type, one of `VERBS`.
+        since : int
+            The number of journal rows, not entries, to skip.
+
+        Returns
+        -------
+        int64[n]
+            Pod rows, in journal order.
+        """
         _, verbs, pods, _, _ = self._data
         return np.asarray(pods[since : self._length][verbs[since : self._length] == _CODE[verb]])
 
     def pods_at(self, verb: str, from_ns: int) -> Ints:
-        """int64[]: the pods of this verb's rows from an instant on, in their order."""
+        """Return the pods of one event type, from a time onward.
+
+        Parameters
+        ----------
+        verb : str
+            The event type, one of `VERBS`.
+        from_ns : int
+            The earliest time to include, in nanoseconds.
+
+        Returns
+        -------
+        int64[n]
+            Pod rows, in journal order.
+        """
         time_ns, verbs, pods, _, _ = self._data
         recent = slice(time_ns[: self._length].searchsorted(from_ns), self._length)
         return np.asarray(pods[recent][verbs[recent] == _CODE[verb]])
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
-        """The record as arrays by name, see the class."""
+        """Return a copy of the journal's columns.
+
+        Returns
+        -------
+        dict of str to ndarray
+            The columns described in `Journal`, by name.
+        """
         return {name: column[: self._length].copy() for (name, _), column in zip(_FIELDS, self._data, strict=True)}
 
     def to_frame(self) -> pd.DataFrame:
-        """The record as a DataFrame with the verbs spelled out."""
+        """Return the journal as a DataFrame.
+
+        Returns
+        -------
+        pandas.DataFrame
+            The columns described in `Journal`. The `verb` column holds event type names instead of codes.
+        """
         import pandas as pd
 
         columns = self.columns()

@@ -1,4 +1,4 @@
-"""The verbs that write the columns of nodes."""
+"""The node mutations of ClusterState."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from k8slab.units import counted
 
 
 class NodeVerbs(StateQueries):
-    """Nodes come, go, and change."""
+    """Methods that add, update and remove nodes."""
 
     def add_nodes(
         self,
@@ -32,19 +32,45 @@ class NodeVerbs(StateQueries):
         images: Codes[Images] | None = None,
         there: bool = True,
     ) -> Ints:
-        """Add nodes, ready unless `states` says otherwise; gives their rows.
+        """Add nodes.
 
-        there : False gives rows to nodes that `play` lets come; nobody is told of them before
+        Parameters
+        ----------
+        names : Names or iterable of str
+            The names of the n nodes.
+        allocatable : int64[R, n]
+            The amount of each resource that is available to pods.
+        states : int8[n], optional
+            Indices into `NODE_STATES`. By default every node is ready.
+        taints : Codes, optional
+            The taints of each node. By default none.
+        labels : mapping of str to Codes, optional
+            One column per label key. By default none.
+        foreign : int64[R, n], optional
+            The usage that is not attributed to a pod. By default 0.
+        images : Codes, optional
+            The container images on each node. By default none.
+        there : bool, default True
+            Whether the nodes join now. If False, only their rows are reserved, and nothing is journaled until `play`
+            adds them.
 
-        allocatable, foreign : int64[R, n]. states : int8[n]. Raises StateConflict
-        for a name that a node already has, InputError for one given twice and for
-        amounts that are negative, not whole or beyond LARGEST_AMOUNT.
+        Returns
+        -------
+        int64[n]
+            The rows of the new nodes.
+
+        Raises
+        ------
+        InputError
+            If a name is repeated, or an amount is negative, not an integer, or above `LARGEST_AMOUNT`.
+        StateConflict
+            If an existing node has one of the names.
         """
         with self.lock:
             names = names if isinstance(names, Names) else Names(names)
             count = len(names)
             amounts = as_amounts(allocatable, (len(self.schema), count), "allocatable of nodes")
-            extra = None if foreign is None else as_amounts(foreign, amounts.shape, "foreign usage of nodes")
+            extra = None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
             same_length(count, {"taints": taints, "images": images, **(labels or {})})
             refuse_clashes("node", names, self._node_names, self.node_alive)
@@ -64,7 +90,18 @@ class NodeVerbs(StateQueries):
             return rows
 
     def remove_node(self, node_row: int) -> None:
-        """Take a node away. Raises StateConflict while pods are bound to it."""
+        """Remove a node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+
+        Raises
+        ------
+        StateConflict
+            If the node does not exist, or pods are bound to it.
+        """
         with self.lock:
             self._alive_nodes(node_row)
             held = len(self.pods_on(node_row))
@@ -74,7 +111,20 @@ class NodeVerbs(StateQueries):
             self._log("NODE_REMOVED", node_rows=node_row)
 
     def set_node_state(self, node_row: int, code: int) -> None:
-        """Set a node ready, not_ready, unknown or cordoned: a code into NODE_STATES."""
+        """Set a node's state to ready, not_ready, unknown or cordoned.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+        code : int
+            An index into `NODE_STATES`.
+
+        Raises
+        ------
+        StateConflict
+            If the node does not exist.
+        """
         with self.lock:
             self._alive_nodes(node_row)
             assert 0 <= code < len(NODE_STATES), f"node state {code} is not one of 0..{len(NODE_STATES) - 1}"
@@ -90,9 +140,27 @@ class NodeVerbs(StateQueries):
         taints: Taints | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> None:
-        """Replace a node's allocatable int64[R], taints or labels; what is None stays.
+        """Replace a node's allocatable resources, taints or labels.
 
-        Shrinking below what is requested is allowed, as in Kubernetes: the pods stay.
+        As in Kubernetes, allocatable may shrink below the requested amount; the pods stay on the node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+        allocatable : int64[R], optional
+            The new allocatable amounts. By default unchanged.
+        taints : tuple of Taint, optional
+            The complete new taints. By default unchanged.
+        labels : mapping of str to str, optional
+            The complete new labels. By default unchanged.
+
+        Raises
+        ------
+        InputError
+            If an amount is invalid; see `add_nodes`.
+        StateConflict
+            If the node does not exist.
         """
         with self.lock:
             self._alive_nodes(node_row)
@@ -107,10 +175,25 @@ class NodeVerbs(StateQueries):
             self._log("NODE_UPDATED", node_rows=node_row)
 
     def set_foreign(self, node_row: int, foreign: npt.ArrayLike) -> None:
-        """Set the usage, int64[R], that no pod known here explains; may exceed what is allocatable."""
+        """Set the usage of a node that is not attributed to any pod in this state.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+        foreign : int64[R]
+            The unattributed usage. It may exceed the node's allocatable amounts.
+
+        Raises
+        ------
+        InputError
+            If an amount is invalid; see `add_nodes`.
+        StateConflict
+            If the node does not exist.
+        """
         with self.lock:
             self._alive_nodes(node_row)
-            amounts = as_amounts(foreign, (len(self.schema),), "foreign usage")
+            amounts = as_amounts(foreign, (len(self.schema),), "unattributed usage")
             self.requested[:, node_row] += amounts - self.foreign[:, node_row]
             self.foreign[:, node_row] = amounts
             self._log("NODE_UPDATED", node_rows=node_row)

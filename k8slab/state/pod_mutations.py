@@ -1,4 +1,4 @@
-"""The verbs that write the columns of pods, one after another."""
+"""The pod mutations of ClusterState."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from k8slab.state.inputs import as_amounts, as_codes, as_priorities, refuse_clas
 
 
 class PodVerbs(Holding):
-    """Pods come, wait, run, end and go."""
+    """Methods that move pods through their lifecycle."""
 
     def add_pods(
         self,
@@ -37,20 +37,53 @@ class PodVerbs(Holding):
         startup_ns: npt.ArrayLike = 0,
         arrived: bool = True,
     ) -> Ints:
-        """Add pods that wait for a node; gives their rows.
+        """Add pending pods.
 
-        requests : int64[n, R]. leaving : int8[n], codes into LEAVING. started_ns : int64[n].
-        owner : int32[n]. startup_ns : int64[n], how long after their containers' start they are ready.
-        arrived : False gives them rows only; they aren't there until `arrive`.
-        Raises StateConflict for a name that a pod already has,
-        InputError for one given twice, amounts as in `add_nodes`, a priority beyond int32.
+        Parameters
+        ----------
+        names : Names or iterable of str
+            The names of the n pods.
+        requests : int64[n, R]
+            The resource requests.
+        namespaces : Codes, optional
+            The namespace of each pod. By default "default".
+        tolerations : Codes, optional
+            The tolerations of each pod. By default none.
+        priority : int or int32[n], optional
+            The priority of each pod. By default 0.
+        labels : mapping of str to Codes, optional
+            One column per label key. By default none.
+        specs : Codes, optional
+            The `PodSpec` of each pod: its placement constraints and preferences. By default none.
+        leaving : int or int8[n], default 0
+            Whether and why each pod is terminating, as an index into `LEAVING`.
+        started_ns : int or int64[n], default NOT_STARTED
+            The observed start time of each pod, in nanoseconds.
+        owner : int or int32[n], default -1
+            The index of the workload that owns each pod; -1 for none.
+        startup_ns : int or int64[n], default 0
+            The delay between the start of a pod's containers and its readiness, in nanoseconds.
+        arrived : bool, default True
+            Whether the pods exist now. If False, only their rows are reserved until `arrive` is called.
+
+        Returns
+        -------
+        int64[n]
+            The rows of the new pods.
+
+        Raises
+        ------
+        InputError
+            If a name is repeated, an amount is invalid (see `add_nodes`), or a priority does not fit in int32.
+        StateConflict
+            If an existing pod has one of the names.
         """
         with self.lock:
             names = names if isinstance(names, Names) else Names(names)
             count = len(names)
             amounts = as_amounts(requests, (count, len(self.schema)), "requests of pods")
             ranks = as_priorities(0 if priority is None else priority, count)
-            going = as_codes(leaving, count, len(LEAVING), "codes of leaving")
+            going = as_codes(leaving, count, len(LEAVING), "termination codes")
             columns = {"namespaces": namespaces, "tolerations": tolerations, "specs": specs}
             same_length(count, {**columns, **(labels or {})})
             refuse_clashes("pod", names, self._pod_names, self.pod_alive)
@@ -82,16 +115,24 @@ class PodVerbs(Holding):
             return rows
 
     def arrive(self, pod_rows: PodRows) -> None:
-        """Pods that were given rows ahead of their time are there now, and wait.
+        """Make pods with reserved rows exist, as pending pods.
 
-        Raises StateConflict for one that is there, or was.
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            Rows from ``add_pods(..., arrived=False)``.
+
+        Raises
+        ------
+        StateConflict
+            If a pod has already arrived.
         """
         with self.lock:
             pods = self._pods_there(pod_rows)
             early = ~self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self._pod_last_node.view[pods] < 0)
             if not early.all():
                 first = int(pods[np.argmin(early)])
-                raise StateConflict(f"pod {self.pod_name(first)!r} can't arrive: it is there, or was removed")
+                raise StateConflict(f"pod {self.pod_name(first)!r} cannot arrive: it already exists or was removed")
             if len(pods):
                 self.pod_alive[pods] = True
                 self._log("POD_ADDED", pod_rows=pods)
@@ -99,15 +140,28 @@ class PodVerbs(Holding):
     def bind(
         self, pod_rows: PodRows, node_rows: PodRows, *, devices: npt.ArrayLike | None = None, force: bool = False
     ) -> None:
-        """Give waiting pods their nodes; they run.
+        """Bind pending pods to nodes, and mark them as running.
 
-        devices : int[n, D], the units that each takes of its node's devices, as a policy chose; None for
-                  the fullest that has a share, the first that are free for whole ones
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        node_rows : int or int64[n]
+            The node of each pod.
+        devices : int[n, D], optional
+            The units that each pod takes from each device of its node, as chosen by a policy. By default a GPU share
+            goes to the fullest device that fits it, and whole GPUs to the first free devices.
+        force : bool, default False
+            Skip the capacity check, for example to load the observed state of a real cluster.
 
-        Raises StateConflict for a pod that doesn't wait or a node that isn't there, and
-        NotEnoughCapacity where a node would hold more than it may of something
-        that the pods ask for. `force` skips that last rule: for loading what a
-        real cluster was seen to do.
+        Raises
+        ------
+        StateConflict
+            If a pod is not pending, or a node does not exist.
+        NotEnoughCapacity
+            If a node would exceed its allocatable amount of a resource that the pods request.
+        InputError
+            If `devices` has the wrong shape or does not match the pods' requests.
         """
         with self.lock:
             pods, nodes = self._alive_pods(pod_rows), self._alive_nodes(node_rows)
@@ -117,7 +171,10 @@ class PodVerbs(Holding):
             waiting = (self.pod_phase[pods] == PENDING) & (self.pod_node[pods] < 0)
             if not waiting.all():
                 first = int(pods[np.argmin(waiting)])
-                raise StateConflict(f"cannot bind pod {self.pod_name(first)!r}: {self._condition(first)}, not waiting")
+                raise StateConflict(
+                    f"cannot bind pod {self.pod_name(first)!r}: {self._condition(first)}; "
+                    "expected an unbound pending pod"
+                )
             held = self._chosen_devices(pods, nodes, self.pod_request[pods], devices, force)
             self._charge(pods, nodes, force)
             taken = self._devices.hold(pods, nodes, held)
@@ -130,14 +187,22 @@ class PodVerbs(Holding):
             self._log("BOUND", pod_rows=pods, node_rows=nodes, value=taken, now_ns=now_ns)
 
     def unbind(self, pod_rows: PodRows) -> None:
-        """Evict pods: they wait again, and their nodes get the resources back.
+        """Evict pods: release their resources, and make them pending again.
 
-        Raises StateConflict for a pod that is on no node.
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+
+        Raises
+        ------
+        StateConflict
+            If a pod is not bound to a node.
         """
         with self.lock:
             pods = self._alive_pods(pod_rows)
             for pod in pods[self.pod_node[pods] < 0][:1].tolist():
-                raise StateConflict(f"cannot unbind pod {self.pod_name(pod)!r}: {self._condition(pod)}, on no node")
+                raise StateConflict(f"cannot unbind pod {self.pod_name(pod)!r}: {self._condition(pod)}, not bound")
             if len(pods):
                 self._log("UNBOUND", pod_rows=pods, node_rows=self._release(pods))
                 self.pod_phase[pods] = PENDING
@@ -145,32 +210,66 @@ class PodVerbs(Holding):
                 self._pod_restarts.view[pods] = 0
 
     def nominate(self, pod_rows: PodRows, node_rows: PodRows) -> None:
-        """Promise waiting pods a node, where others leave to make room for them; -1 takes a promise back.
+        """Set or clear the nominated node of pending pods, where preemption is freeing capacity for them.
 
-        Raises StateConflict for a pod that doesn't wait or a node that isn't there.
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        node_rows : int or int64[n]
+            The nominated node of each pod; -1 clears the nomination.
+
+        Raises
+        ------
+        StateConflict
+            If a pod is not pending, or a node does not exist.
         """
         with self.lock:
             pods = self._alive_pods(pod_rows)
             nodes = np.broadcast_to(np.array(node_rows, dtype=np.int64, ndmin=1), pods.shape)
             self._alive_nodes(nodes[nodes >= 0])
             for pod in pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)][:1].tolist():
-                raise StateConflict(f"cannot nominate pod {self.pod_name(pod)!r}: {self._condition(pod)}, not waiting")
+                raise StateConflict(
+                    f"cannot nominate pod {self.pod_name(pod)!r}: {self._condition(pod)}; "
+                    "expected an unbound pending pod"
+                )
             if len(pods):
                 self._promises = True
                 self.pod_nominated[pods] = nodes
                 self._log("NOMINATED", pod_rows=pods, node_rows=nodes.copy())
 
     def set_leaving(self, pod_rows: PodRows, code: int) -> None:
-        """Mark pods as being deleted, a code into domain.columns.LEAVING; what they hold they keep until they end."""
+        """Mark pods as terminating. They keep their resources until they end.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        code : int
+            The reason, as an index into `LEAVING`.
+        """
         with self.lock:
-            assert 0 <= code < len(LEAVING), f"code of leaving {code} is not one of 0..{len(LEAVING) - 1}"
+            assert 0 <= code < len(LEAVING), f"termination code {code} is not one of 0..{len(LEAVING) - 1}"
             pods = self._alive_pods(pod_rows)
             if len(pods):
                 self._pod_leaving.view[pods] = code
                 self._log("LEAVING", pod_rows=pods, value=code)
 
     def set_ready(self, pod_rows: PodRows, at_ns: int) -> None:
-        """Pods that hold a node are ready from an instant on, NEVER for not ready."""
+        """Set the time from which bound pods are ready.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        at_ns : int
+            The time in nanoseconds, or `NEVER` to mark the pods as not ready.
+
+        Raises
+        ------
+        StateConflict
+            If a pod is not bound to a node.
+        """
         with self.lock:
             pods = self._holding(pod_rows, "set ready")
             if len(pods):
@@ -179,10 +278,21 @@ class PodVerbs(Holding):
                 self._log("READY", pod_rows=pods, value=at_ns)
 
     def restart(self, pod_rows: PodRows, at_ns: int) -> None:
-        """The containers of pods that hold a node ended, and run again from an instant on, which may lie ahead.
+        """Restart the containers of bound pods.
 
-        They are ready when their time to start up has passed after that. Raises
-        StateConflict for a pod that is on no node.
+        The pods become ready once their startup delay has passed after the restart.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        at_ns : int
+            The time in nanoseconds from which the containers run again. It may be in the future.
+
+        Raises
+        ------
+        StateConflict
+            If a pod is not bound to a node.
         """
         with self.lock:
             pods = self._holding(pod_rows, "restart")
@@ -194,12 +304,26 @@ class PodVerbs(Holding):
                 self._log("RESTARTED", pod_rows=pods, value=at_ns)
 
     def set_objects(self, objects: ApiObjects) -> None:
-        """Replace the namespaces, services, controllers and budgets that policies see."""
+        """Replace the namespaces, services, controllers and budgets that policies see.
+
+        Parameters
+        ----------
+        objects : ApiObjects
+            The complete new set of objects.
+        """
         with self.lock:
             self._objects = objects
 
     def set_phase(self, pod_rows: PodRows, code: int) -> None:
-        """Set pods' phase, a code into POD_PHASES; what they hold they keep."""
+        """Set the phase of pods without releasing their resources.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        code : int
+            An index into `POD_PHASES`.
+        """
         with self.lock:
             assert 0 <= code < len(POD_PHASES), f"phase {code} is not one of 0..{len(POD_PHASES) - 1}"
             pods = self._alive_pods(pod_rows)
@@ -208,9 +332,17 @@ class PodVerbs(Holding):
                 self._log("PHASE", pod_rows=pods, value=code)
 
     def finish(self, pod_rows: PodRows, code: int = SUCCEEDED) -> None:
-        """End pods in a phase (succeeded or failed); their nodes get the resources back."""
+        """Move pods to a terminal phase, and release their resources.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        code : int, default SUCCEEDED
+            The index in `POD_PHASES` of the succeeded or the failed phase.
+        """
         with self.lock:
-            assert code in (SUCCEEDED, FAILED), f"phase {code} is no end: not {SUCCEEDED} or {FAILED}"
+            assert code in (SUCCEEDED, FAILED), f"phase {code} is not terminal; expected {SUCCEEDED} or {FAILED}"
             pods = self._alive_pods(pod_rows)
             if len(pods):
                 self._log("FINISHED", pod_rows=pods, node_rows=self._release(pods), value=code)
@@ -218,7 +350,18 @@ class PodVerbs(Holding):
                 self.pod_nominated[pods] = -1
 
     def remove_pods(self, pod_rows: PodRows) -> None:
-        """Take pods away; their nodes get the resources back."""
+        """Remove pods, and release their resources.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+
+        Raises
+        ------
+        StateConflict
+            If a pod does not exist.
+        """
         with self.lock:
             pods = self._alive_pods(pod_rows)
             if len(pods):
@@ -239,10 +382,35 @@ class PodVerbs(Holding):
         restarts: int | None = None,
         force: bool = False,
     ) -> None:
-        """Replace what is given of a pod; a bound pod's node is charged the difference.
+        """Replace fields of a pod. Fields whose argument is None are unchanged.
 
-        Raises NotEnoughCapacity where its node can't hold a grown request, unless `force`;
-        InputError as `add_pods` does.
+        Parameters
+        ----------
+        pod_row : int
+            The pod's row.
+        request : int64[R], optional
+            The new requests. If the pod is bound, its node is charged the difference.
+        priority : int, optional
+            The new priority.
+        labels : mapping of str to str, optional
+            The complete new labels.
+        namespace : str, optional
+            The new namespace.
+        tolerations : tuple of Toleration, optional
+            The complete new tolerations.
+        spec : PodSpec, optional
+            The new placement constraints and preferences.
+        restarts : int, optional
+            The observed number of container restarts.
+        force : bool, default False
+            Skip the capacity check.
+
+        Raises
+        ------
+        NotEnoughCapacity
+            If an increased request does not fit on the pod's node.
+        InputError
+            If an amount or the priority is invalid; see `add_pods`.
         """
         with self.lock:
             row = self._alive_pods(pod_row)

@@ -1,4 +1,4 @@
-"""What is asked of a cluster's columns: rows by name, what runs where, what policies may know."""
+"""The queries of ClusterState: lookups by name, pods by node, and the column views that policies read."""
 
 from __future__ import annotations
 
@@ -16,62 +16,175 @@ from k8slab.domain.ports import Change, Record
 from k8slab.errors import StateConflict
 from k8slab.state.columns import PENDING, PodRows, StateColumns
 
-# Up to so many rows are looked at one by one: a call of numpy takes as long as Python does for several.
+# Up to this many rows are processed in Python, because one NumPy call costs as much as several iterations.
 FEW: Final = 8
 
 
 class StateQueries(StateColumns):
-    """Questions that the columns answer, and the refusal of rows that aren't there."""
+    """Read-only queries, and the validation of row arguments."""
 
     def changes(self, since: int) -> list[Change]:
-        """All that was done but the first `since` verbs, in order."""
+        """Return the mutations after a version.
+
+        Parameters
+        ----------
+        since : int
+            An earlier value of `version`.
+
+        Returns
+        -------
+        list of `Change`
+            One item per mutation, in order.
+
+        Raises
+        ------
+        StateConflict
+            If the state was compacted after that version.
+        """
         with self.lock:
             return self.journal.changes(since)
 
     def touched(self, since: int) -> Ints:
-        """int64[]: the pods of all that was done but the first `since` verbs, in order; -1 for none."""
+        """Return the pods affected by the mutations after a version.
+
+        Parameters
+        ----------
+        since : int
+            An earlier value of `version`.
+
+        Returns
+        -------
+        int64[n]
+            The pod of each journal row, in order; -1 for a row without a pod.
+        """
         with self.lock:
             return self.journal.pods_since(since)
 
     def record(self, since: int) -> Record:
-        """All that was done but the first `since` verbs, row by row."""
+        """Return the mutations after a version, with one row per affected pod or node.
+
+        Parameters
+        ----------
+        since : int
+            An earlier value of `version`.
+
+        Returns
+        -------
+        `Record`
+            The event type, pod, node and time of each journal row.
+        """
         with self.lock:
             return self.journal.record(since)
 
     def came_since(self, from_ns: int) -> Ints:
-        """int64[]: the pods that came at this instant or later."""
+        """Return the pods that arrived at or after a time.
+
+        Parameters
+        ----------
+        from_ns : int
+            The earliest arrival time to include, in nanoseconds.
+
+        Returns
+        -------
+        int64[n]
+            Pod rows, in arrival order.
+        """
         with self.lock:
             return self.journal.pods_at("POD_ADDED", from_ns)
 
     def node_row(self, name: str) -> int:
-        """The row of the node of this name, -1 if there is none or it was removed."""
+        """Look up a node by name.
+
+        Parameters
+        ----------
+        name : str
+            The node's name.
+
+        Returns
+        -------
+        int
+            The node's row, or -1 if it is unknown or has been removed.
+        """
         with self.lock:
             row = self._node_names.row(name)
             return row if row >= 0 and self.node_alive[row] else -1
 
     def pod_row(self, name: str) -> int:
-        """The row of the pod of this name, -1 if there is none or it was removed."""
+        """Look up a pod by name.
+
+        Parameters
+        ----------
+        name : str
+            The pod's name.
+
+        Returns
+        -------
+        int
+            The pod's row, or -1 if it is unknown or has been removed.
+        """
         with self.lock:
             row = self._pod_names.row(name)
             return row if row >= 0 and self.pod_alive[row] else -1
 
     def node_taints(self, node_row: int) -> Taints:
-        """The taints of one node."""
+        """Return the taints of a node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+
+        Returns
+        -------
+        tuple of Taint
+        """
         with self.lock:
             return self._node_taints[node_row] or ()
 
     def node_labels(self, node_row: int) -> dict[str, str]:
-        """The labels of one node."""
+        """Return the labels of a node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+
+        Returns
+        -------
+        dict of str to str
+        """
         with self.lock:
             return self._node_labels.of(node_row)
 
     def node_label(self, key: str) -> Codes[str] | None:
-        """What nodes have for one label, None if none ever had it."""
+        """Return every node's value of one label.
+
+        Parameters
+        ----------
+        key : str
+            The label key.
+
+        Returns
+        -------
+        Codes or None
+            One value per node row, or None if no node has ever had the label.
+        """
         with self.lock:
             return self._node_labels.get_one(key)
 
     def pods_on(self, node_row: int | Ints) -> Ints:
-        """int64[]: rows of the pods bound to a node, or to one of several, in the order they were added."""
+        """Return the pods that are bound to some nodes.
+
+        Parameters
+        ----------
+        node_row : int or int64[n]
+            One node or several.
+
+        Returns
+        -------
+        int64[m]
+            Pod rows, ascending.
+        """
         with self.lock:
             nodes = self._nodes_there(node_row)
             if len(nodes) == 1:
@@ -81,12 +194,24 @@ class StateQueries(StateColumns):
             return np.unique(rows[np.isin(self.pod_node[rows], node_row)])
 
     def pending_rows(self) -> Ints:
-        """int64[]: rows of the pods that wait for a node, in the order they were added."""
+        """Return the pending pods that have no node.
+
+        Returns
+        -------
+        int64[n]
+            Pod rows, ascending.
+        """
         with self.lock:
             return np.flatnonzero(self.pod_alive & (self.pod_phase == PENDING) & (self.pod_node < 0))
 
     def node_columns(self) -> NodeColumns:
-        """What policies may know of all node rows, and of all that runs there."""
+        """Return the view of the nodes that policies read.
+
+        Returns
+        -------
+        NodeColumns
+            All node rows, with their bound and nominated pods.
+        """
         with self.lock:
             return NodeColumns(
                 schema=self.schema,
@@ -110,7 +235,7 @@ class StateQueries(StateColumns):
         return self._placed(self.pod_node)
 
     def _has_promises(self) -> bool:
-        # Asked at every look at the nodes: without any promise ever, a million pods needn't be looked at.
+        # Called for every node view. The flag avoids scanning all pods if none has ever been nominated.
         return self._promises and bool((self.pod_nominated >= 0).any())
 
     def _placed(self, node_rows: npt.NDArray[np.int32]) -> PlacedPods:
@@ -120,10 +245,21 @@ class StateQueries(StateColumns):
             return PlacedPods(self.pod_columns(rows), node_rows[rows].astype(np.int64), held)
 
     def pod_columns(self, pod_rows: npt.NDArray[Any] | None = None) -> PodColumns:
-        """What policies may know of these pods, in this order; of the pending ones by default."""
+        """Return the view of some pods that policies read.
+
+        Parameters
+        ----------
+        pod_rows : int64[n], optional
+            The pods. By default the pending pods.
+
+        Returns
+        -------
+        PodColumns
+            The pods, in the order of `pod_rows`.
+        """
         with self.lock:
             rows = self.pending_rows() if pod_rows is None else self._pods_there(pod_rows)
-            # All rows in order is the common case of a fresh run: views instead of a million copies.
+            # A fresh run usually selects all rows in order. A slice then avoids copying every column.
             whole = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
             take = slice(None) if whole else rows
             names = self.pod_names if whole else self._pod_names.take(rows)
@@ -144,26 +280,51 @@ class StateQueries(StateColumns):
             )
 
     def pod_specs(self, pod_rows: Ints) -> Codes[PodSpec]:
-        """Of `pod_columns` the specs alone."""
+        """Return only the `specs` column of `pod_columns`.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods.
+
+        Returns
+        -------
+        Codes
+            The `PodSpec` of each pod.
+        """
         with self.lock:
             return self._pod_specs.get().take(pod_rows)
 
     def plain(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods look at nodes and their room alone, at no other pod."""
+        """Return which pods have no inter-pod constraints.
+
+        Whether such a pod fits depends only on a node's attributes and free capacity.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods.
+
+        Returns
+        -------
+        bool[n]
+            False for pods with pod affinity or anti-affinity, topology spread, host ports, scheduling gates or a
+            nominated node in their spec, and for pods that are charged less than they request.
+        """
         with self.lock:
             specs = self._pod_specs.get()
-            known = len(self._plain_specs) - 1  # the last is for the code -1, of pods that say nothing
+            known = len(self._plain_specs) - 1  # the last entry serves code -1: pods without a spec
             if known < len(specs.values):
                 new = [spec.looks_at_room_alone for spec in specs.values[known:]]
                 self._plain_specs = np.array([*self._plain_specs[:known], *new, True], dtype=np.bool_)
             return np.asarray(self._plain_specs.take(specs.codes[pod_rows]))
 
-    # A negative row is a legal index, so every verb asks these before it touches a column.
+    # A negative row is a valid NumPy index, so every mutation calls these checks before it touches a column.
 
     def _nodes_there(self, node_rows: PodRows) -> Ints:
         nodes = np.array(node_rows, dtype=np.int64, ndmin=1)
         for node in _beyond(nodes, self.node_count):
-            raise StateConflict(f"node row {node} is not there: {self.node_count:,} rows")
+            raise StateConflict(f"node row {node} does not exist: the state has {self.node_count:,} node rows")
         return nodes
 
     def _alive_nodes(self, node_rows: PodRows) -> Ints:
@@ -175,7 +336,7 @@ class StateQueries(StateColumns):
     def _pods_there(self, pod_rows: PodRows | npt.NDArray[Any]) -> Ints:
         pods = np.array(pod_rows, dtype=np.int64, ndmin=1)
         for pod in _beyond(pods, self.pod_count):
-            raise StateConflict(f"pod row {pod} is not there: {self.pod_count:,} rows")
+            raise StateConflict(f"pod row {pod} does not exist: the state has {self.pod_count:,} pod rows")
         return pods
 
     def _alive_pods(self, pod_rows: PodRows) -> Ints:
@@ -184,7 +345,7 @@ class StateQueries(StateColumns):
             raise StateConflict(f"pod {self.pod_name(gone)!r} was removed")
         if len(set(pods.tolist()) if len(pods) <= FEW else np.unique(pods)) != len(pods):
             values, counts = np.unique(pods, return_counts=True)
-            raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} is named twice in one call")
+            raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} appears twice in one call")
         return pods
 
     def _condition(self, pod_row: int) -> str:
@@ -194,7 +355,7 @@ class StateQueries(StateColumns):
 
 
 def _beyond(rows: Ints, count: int) -> list[int]:
-    """Those of these rows that a column of so many hasn't."""
+    """Return the rows that are not in 0..count - 1."""
     suspects = rows if len(rows) <= FEW else rows[(rows < 0) | (rows >= count)]
     return [row for row in suspects.tolist() if not 0 <= row < count]
 

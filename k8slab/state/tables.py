@@ -1,4 +1,4 @@
-"""Columns that grow: the storage below ClusterState."""
+"""Growable columns: the storage classes behind ClusterState."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ class Column:
         self._data: npt.NDArray[Any] = np.full((*leading, 0), fill, dtype=dtype)
         self._fill = fill
         self._length = 0
-        # Made when it grows, not when it is read: that is five million times in a simulated week.
+        # Rebuilt on growth instead of on access, because a simulated week reads it five million times.
         self.view: npt.NDArray[Any] = self._data[..., :0]
 
     def __getstate__(self) -> tuple[npt.NDArray[Any], int, int]:
-        # A view would come back as an array of its own.
+        # A view would be unpickled as an independent array.
         return self._data, self._fill, self._length
 
     def __setstate__(self, kept: tuple[npt.NDArray[Any], int, int]) -> None:
@@ -34,11 +34,11 @@ class Column:
 
     @property
     def whole(self) -> npt.NDArray[Any]:
-        """The same with room for later rows, and so always side by side: of one type for kernels."""
+        """The backing array, including spare capacity. It is always contiguous, so kernels compile once."""
         return self._data
 
     def extend(self, count: int, values: npt.ArrayLike | None = None) -> None:
-        """Add `count` rows of these values, or of the fill value."""
+        """Append `count` rows with these values, or with the fill value."""
         start, stop = self._length, self._length + count
         if stop > self._data.shape[-1]:
             # The first batch fits exactly, so that its view is contiguous.
@@ -57,7 +57,7 @@ class Column:
 
 
 class Rows2D:
-    """A table whose first axis grows by doubling: one row a pod."""
+    """A table with one row per pod, whose first axis grows by doubling."""
 
     def __init__(self, width: int) -> None:
         self._data: npt.NDArray[np.int64] = np.zeros((0, width), dtype=np.int64)
@@ -68,7 +68,7 @@ class Rows2D:
         return self._data[: self._length]
 
     def extend(self, values: npt.NDArray[np.int64]) -> None:
-        """Add these rows."""
+        """Append rows."""
         start, stop = self._length, self._length + len(values)
         if stop > len(self._data):
             grown = np.zeros((max(stop, 2 * len(self._data)), self._data.shape[1]), dtype=np.int64)
@@ -83,7 +83,7 @@ class Rows2D:
 
 
 class Grid:
-    """A table that grows both ways, 0 where nothing was written. `view` is the part in use."""
+    """A zero-filled table that grows along both axes. `view` is the part in use."""
 
     def __init__(self, dtype: npt.DTypeLike) -> None:
         self._data: npt.NDArray[Any] = np.zeros((0, 0), dtype=dtype)
@@ -98,12 +98,12 @@ class Grid:
         return int(self._data.shape[1])
 
     def widen(self, width: int) -> None:
-        """At least so many columns."""
+        """Grow to at least `width` columns."""
         if width > self.width:
             self._data = np.pad(self._data, ((0, 0), (0, width - self.width)))
 
     def extend(self, count: int) -> None:
-        """Add so many rows of zeros."""
+        """Append `count` rows of zeros."""
         self._length += count
         if self._length > len(self._data):
             more = max(self._length, 2 * len(self._data)) - len(self._data)
@@ -115,7 +115,7 @@ class Grid:
 
 
 class CodeColumn(Generic[V]):
-    """Codes that grow: values interned as they come, -1 where a row has none."""
+    """A growable dictionary-encoded column. Code -1 marks a row without a value."""
 
     def __init__(self, rows: int = 0) -> None:
         self._codes = Column(np.int32, fill=-1)
@@ -135,7 +135,7 @@ class CodeColumn(Generic[V]):
         return None if code < 0 else self._values[code]
 
     def extend(self, count: int, codes: Codes[V] | None = None) -> None:
-        """Add `count` rows, without a value where no codes are given."""
+        """Append `count` rows. They have no value if `codes` is None."""
         if codes is None:
             self._codes.extend(count)
             return
@@ -146,8 +146,8 @@ class CodeColumn(Generic[V]):
         self._codes.view[row] = -1 if value is None else self._intern(value)
 
     def get(self) -> Codes[V]:
-        # Values only come: with a label that names each of thousands of nodes, telling them anew takes longer than all
-        # that is done with them.
+        # Values are only appended, so the tuple is cached. For a label with a distinct value on each of thousands of
+        # nodes, rebuilding it would cost more than the caller's own work.
         if len(self._told.values) != len(self._index):
             self._told = Codes(self._codes.view, tuple(self._values))
         elif self._told.codes is not self._codes.view:
@@ -155,7 +155,7 @@ class CodeColumn(Generic[V]):
         return self._told
 
     def keep(self, rows: Ints) -> None:
-        """Drop all but these rows, and the values that none of them has."""
+        """Drop all but these rows, and drop the values that become unused."""
         self._codes.keep(rows)
         codes = self._codes.view
         used, codes[codes >= 0] = np.unique(codes[codes >= 0], return_inverse=True)
@@ -165,7 +165,7 @@ class CodeColumn(Generic[V]):
 
 
 class LabelTable:
-    """One CodeColumn a label key, all of the same length."""
+    """One CodeColumn per label key, all of the same length."""
 
     def __init__(self) -> None:
         self._columns: dict[str, CodeColumn[str]] = {}
@@ -185,7 +185,7 @@ class LabelTable:
         self._length += count
 
     def set(self, row: int, labels: Mapping[str, str]) -> None:
-        """These labels and no others on this row."""
+        """Replace all labels of a row."""
         for key in labels:
             self._column(key)
         for key, column in self._columns.items():
@@ -195,15 +195,15 @@ class LabelTable:
         return _Labels(dict(self._columns), self._length)
 
     def of(self, row: int) -> dict[str, str]:
-        """The labels of one row."""
+        """Return the labels of one row."""
         return {key: value for key, column in self._columns.items() if (value := column[row]) is not None}
 
     def get_one(self, key: str) -> Codes[str] | None:
-        """One label, None if no row ever had it."""
+        """Return the column of one label key, or None if no row has ever had it."""
         return self._columns[key].get() if key in self._columns else None
 
     def keep(self, rows: Ints) -> None:
-        """Drop all but these rows, and the keys and values that none of them has."""
+        """Drop all but these rows, and drop the keys and values that become unused."""
         for column in self._columns.values():
             column.keep(rows)
         self._columns = {key: column for key, column in self._columns.items() if column.get().values}
@@ -211,7 +211,7 @@ class LabelTable:
 
 
 class _Labels(Mapping[str, Codes[str]]):
-    """A table's labels; a column is looked at when it is asked for, as one that names each node is long."""
+    """A lazy view of a LabelTable. Columns are built on access, since a per-node label has many values."""
 
     def __init__(self, columns: dict[str, CodeColumn[str]], length: int) -> None:
         self._columns = columns
@@ -229,9 +229,9 @@ class _Labels(Mapping[str, Codes[str]]):
 
 
 class NameTable:
-    """Names by row, and the newest row of a name.
+    """The name of each row, and the newest row of each name.
 
-    The first batch may be generated names, which stay unmade until asked for.
+    The first batch may consist of generated names, which are formatted only on access.
     """
 
     def __init__(self) -> None:
@@ -257,17 +257,17 @@ class NameTable:
         self._later.extend(names)
 
     def row(self, name: str) -> int:
-        """The newest row that got this name, -1 if none did."""
+        """Return the newest row with this name, or -1."""
         return self._rows.get(name, self._first.row(name))
 
     def clashes(self, names: Names) -> Iterable[tuple[str, int]]:
-        """(name, row) of those names that a row already has."""
+        """Return (name, row) for each of these names that is already in the table."""
         if not len(self):
             return []
         return [(name, row) for name in names if (row := self.row(name)) >= 0]
 
     def take(self, rows: npt.NDArray[Any]) -> Names:
-        """The names of these rows, made when asked for while they can be."""
+        """Return the names of these rows. Generated names stay lazy if the table has only one batch."""
         return Names([self[row] for row in rows.tolist()]) if self._later else self._first.take(rows)
 
     def keep(self, rows: Ints) -> None:
@@ -277,11 +277,11 @@ class NameTable:
         self._first, self._all, self._listed = Names([]), Names([]), []
 
     def snapshot(self) -> Names:
-        """All names; made anew only when names came."""
+        """Return all names. The result is cached until names are added."""
         if not self._later:
             return self._first
         if len(self._all) != len(self):
-            # Thousands of nodes come one by one: the names before are listed once.
+            # Thousands of nodes may join one by one, so the earlier names are listed only once.
             listed = self._listed = self._listed or list(self._first)
             listed += self._later[len(listed) - len(self._first) :]
             self._all = Names.beginning(listed)
