@@ -106,7 +106,9 @@ class ClusterState(NodeVerbs, PodVerbs):
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
                 self.pod_runs_ns, self.pod_ready_ns, self.pod_unready_ns, self.pod_startup_ns,
             )  # fmt: skip
-            wrong = kernels.pod_events.play(at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force)
+            wrong = kernels.pod_events.play(
+                at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force
+            )
             if wrong >= 0:
                 raise StateConflict(
                     f"cannot play {VERBS[verbs[wrong]]} of pod row {pod_rows[wrong]} on node row {node_rows[wrong]} at "

@@ -1,4 +1,4 @@
-"""The scheduler as a loop: pods that wait are placed in turn, those that find no node wait for what may help them."""
+"""The scheduler of simulations: places pending pods in batches, and retries unschedulable ones after events."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _FREES: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
 _NODES: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")
 _COMES: Final = ("POD_ADDED", "UNBOUND")
-# What may let in pods that want to be near others, or evenly spread.
+# Event types that can make pods with required pod affinity or hard spread schedulable.
 _GATHERS: Final = ("BOUND", "NODE_REMOVED")
 _BLOCK: Final = 64
-# int64 knows no longer back-off: from here on all are the longest.
+# The backoff table's length. An int64 backoff has reached its maximum after this many failures.
 _REFUSALS: Final = 64
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 class PlacerPort(Protocol):
-    """What decides: k8slab.policies.incremental.placer.Placer."""
+    """Chooses nodes for pods. The implementation is in k8slab.policies.incremental.placer."""
 
     def place(self, pod_rows: Ints) -> Ints:
-        """int64[.]: a node row for each of these pods, decided one after another; -1 where none fits."""
+        """Place pods in order, and return the node row of each, int64[n]; -1 if no node fits."""
 
     def forget(self, pod_rows: Ints) -> None:
-        """These, which were placed last, won't be bound: it is as if nobody had asked for them."""
+        """Undo the placement of these pods of the latest batch, which will not be bound."""
 
 
 @runtime_checkable
@@ -48,14 +48,14 @@ class DeviceChooser(Protocol):
 
 
 class Waiting:
-    """Pods that found no node, as columns, in the order they came back.
+    """The unschedulable pods, as columns, in the order in which they were requeued.
 
-    rows     : int64[W]
-    sequence : int64[W]  when they came back, as a count
-    refusals : int64[W]  how often no node was found
-    since_ns : int64[W]  ascending, as who is refused again comes back last
-    plain    : bool[W]   whether it waits for room on a node, or for others who keep it away to go, and for nothing else
-    social   : bool[W]   whether a pod that gets a node may let it in: it wants to be near others, or evenly spread
+    rows          : int64[W]
+    sequence      : int64[W]  the sequence number of each pod's latest requeue
+    failures      : int64[W]  the number of failed attempts
+    since_ns      : int64[W]  the time of the latest failure; ascending, because a pod that fails again moves to the end
+    capacity_only : bool[W]   the pod waits only for free capacity, or for pods with anti-affinity to it to leave
+    needs_peers   : bool[W]   the pod has required pod affinity or hard spread, so a binding may make it schedulable
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class Waiting:
         return len(self.rows)
 
     def keep(self, mask: Mask) -> None:
-        """Forget the others."""
+        """Drop the pods that are not in the mask."""
         self.rows, self.sequence = self.rows[mask], self.sequence[mask]
         self.refusals, self.since_ns = self.refusals[mask], self.since_ns[mask]
         self.plain, self.social = self.plain[mask], self.social[mask]
@@ -83,7 +83,7 @@ class Waiting:
     def add(
         self, rows: Ints, sequence: Ints, refusals: Ints, since_ns: int | Ints, plain: Mask, social: Mask
     ) -> None:
-        """Those that were refused then."""
+        """Append pods that failed at `since_ns`."""
         self.rows = np.concatenate([self.rows, rows])
         self.sequence = np.concatenate([self.sequence, sequence])
         self.refusals = np.concatenate([self.refusals, refusals])
@@ -93,23 +93,40 @@ class Waiting:
 
 
 class SchedulingController:
-    """kube-scheduler's queue over columns, on a Placer: what one instant brings is tried as one batch.
+    """A columnar version of kube-scheduler's queue, which tries each time step's pods as a batch.
 
-    backoff : after a refusal; a pod that backs off is tried after all others (and at once, as nobody else is)
-    force   : bind what the placer says, though a node would be overfull: for policies that don't check the fit
-    by_room : pods without a spec wait for nothing but room, a node's state and others who keep them away to go
+    It follows the rules of domain.scheduling.queueing for pods that are limited only by capacity and node state. Pods
+    are ordered by priority, then by time in the queue. An unschedulable pod is retried when a pod releases resources,
+    when a node is added or changed, or after five minutes. Pods with required pod affinity or hard spread are also
+    retried after any binding, including those of this controller.
 
-    The rules are domain.scheduling.queueing's for pods that only room or a node's state can keep
-    away: higher priority first, then who waits longer; a refused pod waits until a pod
-    frees room or a node comes or changes, or five minutes. For pods that want to be near
-    others or evenly spread, a binding is such an event as well, be it by this loop. `preempt`, if
-    somebody sets it, is called with the pods that found no node, in their order, and the time: see
-    application.scheduling.preemptor, which also says by `may_ever_help` who may wait without its being asked. Pods behind one
-    that others may have to go for are placed after that, on what it left them.
+    A pod without inter-pod constraints can fit only on a node that has changed. If none of those has enough free
+    capacity, the retry counts as failed without calling the placer. This shortcut does not apply after five minutes, or
+    when a pod with anti-affinity has left, since that can open other nodes too.
 
-    A pod that waits and is plain can only fit where something changed, so it counts as refused
-    again without asking the placer if no node that changed has room. Not so where a pod went that kept
-    others away, as nodes far from there may be open now; and after the five minutes all are asked.
+    Parameters
+    ----------
+    state : ClusterStatePort
+        The cluster.
+    placer : PlacerPort
+        Chooses the nodes.
+    sink : EventSinkPort
+        Receives a FailedScheduling event at each pod's first failure.
+    backoff : Backoff, optional
+        The backoff after a failure. Pods in backoff are tried after all others, but in the same time step, because the
+        active queue is then empty.
+    force : bool, default False
+        Bind even if a node would be overcommitted, for policies that do not check capacity.
+    capacity_only : bool, default True
+        Whether pods without a spec depend only on capacity, node state and other pods' anti-affinity.
+
+    Attributes
+    ----------
+    preempt : callable or None
+        If set, it is called with the unschedulable pods, in order, and the time; see application.scheduling.preemptor.
+        Pods behind a possible preemptor are placed only after this call.
+    may_ever_help : callable or None
+        If set, it returns the pods for which preemption could ever succeed. The others need no call of `preempt`.
     """
 
     name = "scheduler"
@@ -144,50 +161,54 @@ class SchedulingController:
 
     @property
     def attempts(self) -> int:
-        """How often a pod was tried."""
+        """The number of scheduling attempts so far."""
         return self._tried
 
     @property
     def waiting(self) -> int:
-        """How many pods found no node so far, and wait."""
+        """The number of unschedulable pods."""
         return len(self._waiting)
 
     @property
     def waiting_rows(self) -> Ints:
-        """int64[]: those pods, in the order they came back."""
+        """int64[W]: the unschedulable pods, in the order in which they were requeued."""
         return self._waiting.rows
 
     @property
     def queue(self) -> Waiting:
-        """Those pods as columns, for who lives through many instants for this loop; not to be written."""
+        """The unschedulable pods as columns, for fast-forwarding. Callers must not modify it."""
         return self._waiting
 
     @property
     def sequence(self) -> int:
-        """What the next pod to come back is numbered."""
+        """The sequence number of the next requeued pod."""
         return self._sequence
 
     def rules(self, down: Mask) -> Rules:
-        """How pods that are refused wait. down : bool[d], see Rules"""
+        """Return the retry rules for the fast-forward kernel. For `down`, bool[d], see `Rules`."""
         return Rules(
             self._spans, WINDOW_NS, self._backoff.max_ns != 0, LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS, down
         )
 
     def helped_by_others_going(self, pod_rows: Ints) -> Mask:
-        """bool[n]: for which of these, should they be refused, others might have to go; some too many."""
+        """Return which pods, bool[n], might preempt if they fail. False positives are possible."""
         if self.preempt is None:
             return np.zeros(len(pod_rows), dtype=np.bool_)
         return np.asarray(self._state.pod_priority[pod_rows] > self._state.lowest_priority)
 
     def helped_by_others_ever(self, pod_rows: Ints) -> Mask:
-        """bool[n]: the same for as long as none but these come, and nodes are described as they are."""
+        """Like `may_preempt`, but valid for as long as no other pods arrive and no node changes."""
         helped = self.helped_by_others_going(pod_rows)
         if self.may_ever_help is not None and np.count_nonzero(helped):
             helped &= self.may_ever_help(pod_rows)
         return helped
 
     def lived(self, waiting: Waiting, sequence: int, tried: int, refused_ns: Ints, refused: Ints) -> None:
-        """Somebody else tried pods for this loop up to now, so often; these wait, and these never had been refused."""
+        """Adopt the result of a fast-forward interval.
+
+        That is the new queue and sequence number, the number of attempts made, and the times and rows of the pods that
+        failed for the first time.
+        """
         self._waiting = waiting
         self._sequence = sequence
         self._tried += tried
@@ -213,12 +234,12 @@ class SchedulingController:
                 self._try(self._in_turn(fresh), np.zeros(len(fresh), dtype=np.int64), now_ns)
         else:
             self._with_those_who_wait(fresh, changes, now_ns)
-        # Those who were refused before another got his node, or lost a promise or his room, hear of it in the next
-        # round of this instant.
+        # A pod may have failed before a later binding, preemption or cleared nomination that helps it. Leaving those
+        # changes unread retries it in the next round of this time step.
         again = self._helped or (np.count_nonzero(self._waiting.social) and _gathers(self._state.changes(version)))
         self._seen = version if again else self._state.version
 
-    # -- who is tried ----------------------------------------------------------------
+    # -- selecting pods --------------------------------------------------------------
 
     def _concern_nobody(self, changes: Iterable[Change], now_ns: int) -> bool:
         verbs = {change.verb for change in changes}
@@ -227,14 +248,14 @@ class SchedulingController:
         return verbs <= OF_CONTAINERS and now_ns < self._leftover_ns()
 
     def _came(self, changes: Sequence[Change]) -> Ints:
-        """The pods that came to wait since the last time."""
+        """Return the pods that have become pending since the last run."""
         came = [self._fresh, *(change.pod_rows for change in changes if change.verb in _COMES)]
         self._fresh = _NO_ROWS
         rows = np.concatenate(came) if len(came) > 1 else came[0]
         return self._still_wait(rows) if len(rows) else rows
 
     def _still_wait(self, rows: Ints) -> Ints:
-        """Those of these pods that wait for a node, each once, in the order they came."""
+        """Return those of these pods that still need a node, without duplicates, in arrival order."""
         if len(rows) > 1:
             rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
         return np.asarray(rows[self._needs_a_node(rows)])
@@ -251,7 +272,7 @@ class SchedulingController:
                 self._waiting.keep(needs)
 
     def _in_turn(self, fresh: Ints) -> Ints:
-        """Pods that nobody refused yet: higher priority first, then in the order they came."""
+        """Order new pods by descending priority, then by arrival."""
         self._sequence += len(fresh)
         return fresh if len(fresh) == 1 else fresh[(-self._priority(fresh)).argsort(kind="stable")]
 
@@ -259,7 +280,7 @@ class SchedulingController:
         return self._state.pod_priority[rows].astype(np.int64)
 
     def _with_those_who_wait(self, fresh: Ints, changes: Sequence[Change], now_ns: int) -> None:
-        """Try new pods, and those of the waiting that something may help or that waited too long."""
+        """Try the new pods, and the unschedulable pods that an event may help or that timed out."""
         waiting = self._waiting
         changed = self._changed(changes)
         late = self._too_late(now_ns)
@@ -282,16 +303,16 @@ class SchedulingController:
         self._try(rows[order], refusals[order], now_ns, ask[order])
 
     def _changed(self, changes: Iterable[Change]) -> Ints:
-        """int64[]: the nodes where a pod freed room or asks for another amount, or that came or changed."""
+        """Return the nodes that were added or changed, or on which a pod released resources or was updated."""
         found = [change.node_rows for change in changes if change.verb in _FREES or change.verb in _NODES]
         updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
         found += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
         return np.array([*{node for nodes in found for node in nodes.tolist()} - {-1}], dtype=np.int64)
 
     def _lets_others_in(self, changes: Iterable[Change]) -> bool:
-        """Whether a pod went that kept others away, from more nodes than its own."""
+        """Return whether a pod with anti-affinity has left, which can open nodes other than its own."""
         gone = np.concatenate([_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _FREES)])
-        # Most say nothing, which is soon seen.
+        # Most pods have no inter-pod constraints, and this check is cheap.
         gone = gone[~self._state.plain(gone)]
         if not len(gone):
             return False
@@ -299,19 +320,19 @@ class SchedulingController:
         return any(specs.values[code].anti_affinity for code in np.unique(specs.codes).tolist())
 
     def _may_fit(self, back: Mask, changed: Ints) -> Mask:
-        """bool[n]: which of those pods that come back have room on a node that changed, or look at more than that."""
+        """Return which retried pods, bool[n], fit on a changed node or depend on more than capacity."""
         state, waiting = self._state, self._waiting
         free = state.allocatable[:, changed] - state.requested[:, changed]
         request = state.pod_request[waiting.rows[back]]
         fits = np.zeros(len(request), dtype=np.bool_)
-        # By blocks: a thousand nodes that come back at once, times all that wait, would be a large table.
+        # Work in blocks: a thousand changed nodes times all unschedulable pods would need a large array.
         for first in range(0, len(changed), _BLOCK):
             part = free[:, first : first + _BLOCK]
             fits |= ((request[:, :, None] <= part) | (request[:, :, None] == 0)).all(axis=1).any(axis=1)
         return np.asarray(fits | ~waiting.plain[back])
 
     def _backs_off(self, back: Mask, now_ns: int) -> Ints:
-        """int64[n]: the second in which each pod's back-off ends, -1 where it ended before this second."""
+        """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended in an earlier one."""
         refusals = self._waiting.refusals[back]
         window = (self._waiting.since_ns[back] + self._spans.take(refusals, mode="clip")) // WINDOW_NS
         over = (window < now_ns // WINDOW_NS) | (self._backoff.max_ns == 0)
@@ -325,20 +346,20 @@ class SchedulingController:
         past = self._waiting.since_ns.item(0) + LEFTOVER_AFTER_NS
         return (past // LEFTOVER_EVERY_NS + 1) * LEFTOVER_EVERY_NS
 
-    # -- trying ------------------------------------------------------------------------
+    # -- attempts ----------------------------------------------------------------------
 
     def _try(self, rows: Ints, refusals: Ints, now_ns: int, ask: Mask | None = None) -> None:
-        """Place these pods in this order. ask : bool[n], those that may fit; all by default"""
+        """Place pods in order. `eligible`, bool[n], marks those that may fit; by default all."""
         self._tried += len(rows)
         done, many = 0, len(rows)
         while done < len(rows):
             part = slice(done, done + many)
             settled = self._try_some(rows[part], refusals[part], now_ns, None if ask is None else ask[part])
-            # Where it has to be decided anew again and again, few decisions are in vain.
+            # Adapt the batch size, so that little work is discarded when preemption keeps cutting batches short.
             done, many = done + settled, 2 * settled
 
     def _try_some(self, rows: Ints, refusals: Ints, now_ns: int, ask: Mask | None) -> int:
-        """Place these, or the first of them, up to where something was done for one that fits nowhere; how many."""
+        """Place pods until a preemption changes the state, and return the number of pods that were handled."""
         if ask is None:
             nodes = self._placer.place(rows)
         else:
@@ -363,7 +384,7 @@ class SchedulingController:
         self._state.bind(rows, nodes, devices=devices, force=self._force)
 
     def _turns(self, rows: Ints, placed: Mask) -> list[int]:
-        """Where to stop and help those before: ahead of who got a node behind one that may be helped; at the end."""
+        """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
         helped = self.helped_by_others_going(rows) & ~placed
         if not np.count_nonzero(helped):
             return [len(rows)]
@@ -372,7 +393,7 @@ class SchedulingController:
         return turns
 
     def _settle(self, rows: Ints, nodes: Ints, refusals: Ints, now_ns: int) -> bool:
-        """Bind those that have a node and let the others wait; whether something was done for these."""
+        """Bind the placed pods and requeue the others. Return whether preemption changed the state."""
         placed = nodes >= 0
         if np.count_nonzero(placed):
             self._bind(rows[placed], nodes[placed])

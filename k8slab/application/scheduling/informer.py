@@ -1,4 +1,4 @@
-"""What happened in the cluster, told to the scheduling queue."""
+"""Translates the state's journal into events for the scheduling queue."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 
 @dataclass(frozen=True, eq=False)
 class _NodesTold:
-    """The nodes as they were told last. foreign : int64[R, N]"""
+    """A copy of the nodes as last reported to the queue. `unattributed` is int64[R, N]."""
 
     columns: NodeColumns
     foreign: Ints
@@ -56,13 +56,13 @@ class _NodesTold:
 
 
 class Informer:
-    """Reads a state's journal, and tells a queue what each change means: once, and nothing that changed back.
+    """Reads a state's journal, and reports each net change to a queue once.
 
-    waiting  : the pods that wait for a node, by row, as the queue knows them
-    promised : the node rows that some of them were promised, by pod row
+    pending   : the pending pods by row, as the queue knows them
+    nominated : the nominated node row of pending pods, by pod row
 
-    Pods that are being deleted don't wait. What a pod or node was before is remembered
-    here, since events are about what differs: about 1 KB a pod. Hold the state's lock.
+    Terminating pods do not count as pending. Events describe differences, so the informer caches the previous version
+    of each pod and node, at about 1 KB per pod. The caller must hold the state's lock.
     """
 
     def __init__(self, state: ClusterStatePort, queue: SchedulingQueuePort) -> None:
@@ -76,7 +76,7 @@ class Informer:
         self._own = 0
 
     def catch_up(self) -> tuple[bool, list[PodInfo]]:
-        """Tell what happened since the last time; gives whether anything did, and the pods that came to wait."""
+        """Report the changes since the last call. Return whether there were any, and the newly pending pods."""
         changes = self._state.changes(self._read)
         self._read += len(changes)
         news, self._own = changes[self._own :], 0
@@ -86,7 +86,7 @@ class Informer:
         pods = self._pods_now(_touched(news, "pods"))
         node_events = list(self._node_events(_touched(news, "nodes")))
         pod_events = [event for row, pod in pods.items() for event in self._pod_events(row, pod)]
-        # Those that come now have missed nothing, so they are added last.
+        # Newly pending pods are added last, because these events precede them.
         for row, pod in pods.items():
             self._note(row, pod)
         if self.waiting:
@@ -95,7 +95,7 @@ class Informer:
         return True, [self._add(row, pod) for row, pod in pods.items() if self._is_new(row, pod)]
 
     def bound(self, pod: PodInfo, node_row: int) -> None:
-        """The scheduler itself bound a pod that it popped, as the next change in the journal."""
+        """Record the scheduler's own binding of a popped pod. It must be the journal's next unread entry."""
         self._own += 1
         del self.waiting[pod.row]
         self.promised.pop(pod.row, None)
@@ -115,7 +115,7 @@ class Informer:
                     self.promised.pop(row, None)
 
     def _pods_now(self, rows: list[int]) -> dict[int, PodInfo | None]:
-        """These pods as they are, None for those that neither wait nor hold a node."""
+        """Return the current version of these pods; None for a pod that is neither pending nor bound."""
         state, at = self._state, np.array(rows, dtype=np.int64)
         columns, names = state.pod_columns(at), state.node_names
         alive, node_rows = state.pod_alive[at], state.pod_node[at].tolist()
@@ -143,7 +143,7 @@ class Informer:
             yield PodAdded(after)
 
     def _note(self, row: int, now: PodInfo | None) -> None:
-        """Remember a pod as it is; the queue learns if it waits no longer, or differently."""
+        """Cache a pod's current version, and notify the queue if a pending pod changed or is no longer pending."""
         self._bound.pop(row, None)
         if now is not None and now.node:
             self._bound[row] = now
@@ -161,7 +161,7 @@ class Informer:
         return now is not None and not now.node and row not in self.waiting
 
     def _add(self, row: int, pod: PodInfo | None) -> PodInfo:
-        assert pod is not None, f"pod row {row} is gone and can't wait"
+        assert pod is not None, f"pod row {row} does not exist and cannot be queued"
         self.waiting[row] = pod
         self._queue.add(pod)
         return pod
@@ -189,13 +189,13 @@ class Informer:
             yield NodeUpdated(was, is_now)
         freed = np.maximum(before.foreign[:, row] - now.foreign[:, row], 0)
         if freed.any():
-            # Usage that no known pod explains is like that of a pod that nobody sees.
+            # A drop in unattributed usage is reported as the deletion of an anonymous pod.
             amounts = dict(zip(now.columns.schema.names, freed.tolist(), strict=True))
             yield PodDeleted(PodInfo("", "", requests=amounts, node=is_now.name))
 
 
 def _touched(news: Sequence[Change], what: str) -> list[int]:
-    """The rows of pods, or of nodes, that changes are about, in the order they first come up."""
+    """Return the rows of the "pods" or "nodes" that the changes affect, in order of first appearance."""
     about_pods = [change for change in news if change.pod_rows[0] >= 0]
     if what == "pods":
         parts = [change.pod_rows for change in about_pods]

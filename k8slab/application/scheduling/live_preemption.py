@@ -1,4 +1,4 @@
-"""Preemption under the orchestration API: the simulations' Preemptor, asked by pods that a caller or a round brings."""
+"""Preemption in the orchestration API, using the same Preemptor as simulations."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from k8slab.domain.row_map import RowMap
 
 
 class LivePreemption:
-    """Finds out who has to go for pods that fit nowhere, and has them go.
+    """Selects and evicts victims for unschedulable pods.
 
-    The victims have their grace; the pod waits for them, stored as pending, and the node is promised to it.
+    Victims get their grace period. Meanwhile the preemptor is stored as pending, with a nominated node.
     """
 
     def __init__(self, state: ClusterStatePort, preemptor: Preemptor, clock: TimePort) -> None:
@@ -25,13 +25,16 @@ class LivePreemption:
         self._clock = clock
 
     def help(self, pod: Pod) -> None:
-        """Help this stored pod, that found no node."""
+        """Preempt for a stored pod that is unschedulable."""
         row = self._state.pod_row(pod.pod_id)
         if row >= 0:
             self._preemptor.preempt(np.array([row], dtype=np.int64), self._clock.now())
 
     def admit(self, pod: PodColumns, store: Callable[[], object]) -> bool:
-        """Whether others have to go for this one pod, and go: `store` is called before, so that it is there to wait."""
+        """Preempt for a pod that may not be stored yet, and return whether victims were found.
+
+        If so, `store` is called before they are evicted, so that the pod exists and can be nominated.
+        """
         now_ns = self._clock.now()
         found = self._preemptor.find(pod, now_ns)
         if found is None:
@@ -45,5 +48,5 @@ class LivePreemption:
         self._preemptor.prepare_compaction(rows)
 
     def take_over(self) -> None:
-        """Go on for another, whose promises and victims the state tells."""
+        """Resume after another instance, recovering nominations and victims from the state."""
         self._preemptor.adopt()

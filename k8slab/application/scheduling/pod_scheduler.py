@@ -1,4 +1,4 @@
-"""The scheduler of the orchestration API: one pod, one decision."""
+"""The scheduler of the orchestration API, which places one pod at a time."""
 
 from __future__ import annotations
 
@@ -25,26 +25,26 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class LeastUsed:
-    """The node in least use: the mean of cpu and memory used by allocatable, before the pod comes."""
+    """Prefers the node with the lowest mean of CPU and memory utilization, before the pod is added."""
 
     name: str = "LeastUsed"
     highest: float = 0.0
 
     def raw(self, decision: Decision) -> Floats:
-        """float64[N]: minus the mean fraction, so that the least used is the highest."""
+        """Return the negated mean utilization, float64[N], so that the least used node scores highest."""
         rows = [decision.schema.index(CPU), decision.schema.index(MEMORY)]
         allocatable = decision.nodes.allocatable[rows].astype(np.float64)
         requested = decision.nodes.requested[rows].astype(np.float64)
-        # A node that has none of a resource counts as full of it.
+        # A node with no capacity for a resource counts as full.
         fraction = np.divide(requested, allocatable, out=np.ones_like(requested), where=allocatable > 0)
         return np.asarray(-fraction.sum(axis=0) / 2)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The raw score: rounding to a scale could make ties."""
+        """Return the raw score, because rounding to a scale could create ties."""
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """Nothing: there is one way to compute it."""
+        """Return no settings."""
         return {}
 
 
@@ -58,17 +58,27 @@ LEAST_USED: Final = Policy(
 
 
 class PodScheduler:
-    """Puts pods on nodes, one at a time, as the policy says.
+    """Places pods on nodes, one at a time, according to a policy.
 
-    policy : LEAST_USED unless said otherwise: of the ready nodes whose taints the pod
-             tolerates and that have room, the one with the lowest mean of
-             cpu_used/cpu_allocatable and memory_used/memory_allocatable; of equals the
-             one first saved. Any k8slab policy, or the name of one, will do. One that samples
-             nodes begins where the last pod's search ended.
-    seed   : for policies that draw
+    Parameters
+    ----------
+    pod_repo : PodRepositoryPort
+        The pod store.
+    node_repo : NodeRepositoryPort
+        The node store.
+    policy : str or Policy, default LEAST_USED
+        Any policy, or its name. The default considers the ready nodes that have enough free capacity and whose taints
+        the pod tolerates. It chooses the lowest mean of cpu_used/cpu_allocatable and memory_used/memory_allocatable,
+        and breaks ties by the order in which the nodes were saved. A sampling policy resumes where the previous search
+        ended.
+    seed : int, default 0
+        The seed for the policy's random choices.
 
-    Where a policy has a post_filter, pods of lower priority go for one that fits nowhere if somebody has
-    set `preemption`, as the orchestrator does; without it nobody goes.
+    Attributes
+    ----------
+    preemption : LivePreemption or None
+        Evicts lower-priority pods for an unschedulable pod if the policy has a `post_filter`. The orchestrator sets it.
+        While it is None, no pod is preempted.
     """
 
     def __init__(
@@ -88,16 +98,30 @@ class PodScheduler:
 
     @property
     def policy(self) -> Policy:
-        """What it decides by."""
+        """The scheduling policy."""
         return self._policy
 
     def schedule_pod(self, pod: Pod) -> bool:
-        """Put the pod on its best node: stores it as running there, charges the node, updates `pod`.
+        """Place a pod on its best node, store it as running, and charge the node.
 
-        False, and nothing changed, if no node fits; but where others have to go for it, they are told
-        to, the pod is stored as waiting, and a later round places it. A pod that is stored as running
-        on a node already stays there; one that is stored otherwise is moved, and what it held counts
-        as free. Raises InputError for a request that is no amount.
+        A pod that is already stored as running on a node stays there. A pod that is stored in another phase is placed
+        again, and its current resources count as free.
+
+        Parameters
+        ----------
+        pod : Pod
+            The pod. On success, its `node_id` and `phase` are updated.
+
+        Returns
+        -------
+        bool
+            Whether the pod has a node. If False, nothing has changed, unless preemption found victims. In that case
+            they are evicted, the pod is stored as pending, and a later `schedule_pending` places it.
+
+        Raises
+        ------
+        InputError
+            If a request is not a valid amount.
         """
         with self._ledger.lock:
             stored = self._ledger.pods.get_pod(pod.pod_id)
@@ -112,36 +136,60 @@ class PodScheduler:
             return False
 
     def find_best_node(self, pod: Pod) -> Node | None:
-        """The node that schedule_pod would choose now, None if none fits. Changes nothing."""
+        """Return the node that `schedule_pod` would choose, without changing anything.
+
+        Parameters
+        ----------
+        pod : Pod
+            The pod to evaluate.
+
+        Returns
+        -------
+        Node or None
+            None if no node is feasible.
+        """
         with self._ledger.lock:
             chosen, _ = self._chosen(pod, self._ledger.pods.get_pod(pod.pod_id))
             return None if chosen is None else self._ledger.nodes.get_node(chosen)
 
     def explain(self, pod: Pod) -> str:
-        """In a line: how many nodes fit the pod now, and why the others don't.
+        """Summarize how many nodes are feasible for a pod, and why the others are not.
 
-        For example "0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu."
+        Parameters
+        ----------
+        pod : Pod
+            The pod to evaluate.
+
+        Returns
+        -------
+        str
+            For example "0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu."
         """
         with self._ledger.lock:
             return self._judge(self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))).message()
 
     def schedule_pending(self) -> int:
-        """Try every stored pod that waits for a node, the highest priority first; how many found one.
+        """Try to place every stored pending pod, highest priority first.
 
-        What pods that succeeded still held is free first.
+        The resources of succeeded pods are released beforehand.
+
+        Returns
+        -------
+        int
+            The number of pods that were placed.
         """
         with self._ledger.lock:
             self._ledger.settle()
             state = state_of(self._ledger.pods)
             if state is not None and not len(state.pending_rows()):
-                # Most rounds of an idle cluster find nobody; making a Pod of each row to see that costs the most.
+                # An idle cluster usually has no pending pods, and building a Pod for every row would dominate the cost.
                 return 0
             placed = 0
             for pod in waiting(self._ledger.pods.list_pods()):
                 if self._place(pod, pod):
                     placed += 1
                 elif self.preemption is not None:
-                    # At once: less important pods must leave it the room that it is promised.
+                    # Preempt immediately, so that the lower-priority pods that follow respect the nomination.
                     self.preemption.help(pod)
             return placed
 
@@ -154,7 +202,7 @@ class PodScheduler:
         return True
 
     def _chosen(self, pod: Pod, stored: Pod | None) -> tuple[str | None, int]:
-        """The node that a pod gets, None for none; and where a policy that samples nodes begins its next search."""
+        """Return the name of the chosen node, or None, and the start of a sampling policy's next search."""
         snapshot = self._snapshot(pod, stored)
         judged = self._judge(snapshot)
         return None if judged.chosen < 0 else snapshot.nodes.names[judged.chosen], judged.next_start
@@ -164,7 +212,7 @@ class PodScheduler:
         return self._policy.judge(snapshot, 0, seed=self._seed)
 
     def _snapshot(self, pod: Pod, stored: Pod | None) -> Snapshot:
-        """The nodes as they would be without the pod that is to be placed."""
+        """Return a snapshot of the nodes without the pod that is being placed."""
         nodes = self._ledger.nodes
         state = state_of(nodes)
         columns = node_columns_of(nodes.list_nodes()) if state is None else state.node_columns()
@@ -173,7 +221,7 @@ class PodScheduler:
             return self._policy.snapshot(columns, pods)
         known = -1 if columns.bound is None else columns.bound().pods.names.row(stored.pod_id)
         if known >= 0:
-            # It counts neither in what its node holds nor as a pod that others like or shun.
+            # The pod must count neither in its node's usage nor for other pods' affinity and anti-affinity.
             snapshot = self._policy.snapshot(columns, pods)
             snapshot.evict(known)
             return snapshot
@@ -187,6 +235,6 @@ class PodScheduler:
 
 
 def waiting(pods: Iterable[Pod]) -> list[Pod]:
-    """The pods that wait for a node: the highest priority first, then in the order given."""
+    """Return the pending pods without a node, by descending priority and then in the given order."""
     pending = [pod for pod in pods if pod.phase is PodPhase.PENDING and not pod.node_id]
     return sorted(pending, key=lambda pod: -pod.priority)

@@ -1,4 +1,4 @@
-"""Preemption as the scheduler's loop does it: for a pod that fits nowhere, others of lower priority are told to go."""
+"""Preemption for the scheduling controller: evict lower-priority pods so that an unschedulable pod fits."""
 
 from __future__ import annotations
 
@@ -23,29 +23,43 @@ from k8slab.policies.incremental.victims import Found, Victims, without_pods
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.snapshot import Snapshot, alike, numbered
 
-# The label by which budgets of a workload know its pods here.
+# The label by which a workload's disruption budget selects its pods.
 WORKLOAD: Final = "k8slab.io/workload"
 
 
 class _Wait(NamedTuple):
-    """Who is on the way out for a pod, and the state and taints of their node when it was promised."""
+    """A preemptor's victims, and the state and taints of the node when it was nominated."""
 
     victims: Ints
     node_was: tuple[int, Taints]
 
 
 class Preemptor:
-    """Asks a policy's post_filter who has to go, nominates the node, and tells the victims.
+    """Selects victims with a policy's `post_filter`, nominates their node, and evicts them.
 
-    evictor : ends them with their grace, asking no budget: the choice has preferred victims that no budget protects
-    budgets : what they allow now is told to the policy
-    seed    : draws where a search begins, for policies that draw
-    compiled : search by compiled code where that decides the same; it takes a while to load
+    Victims keep their resources during their grace period. Meanwhile the nomination reserves the capacity against
+    lower-priority pods. A pod does not preempt again while its victims are terminating, unless the node's state or
+    taints have changed. A nomination is cleared when a higher-priority pod is nominated to the node, or when the pod is
+    still unschedulable, has no terminating victims, and finds no new ones.
 
-    The victims hold their node until their grace is over; the pod waits for that, and its nomination
-    keeps its room from those of lower priority. A pod whose victims are on their way out isn't helped twice,
-    unless their node was closed to it since. A promise ends where a more important pod gets the node, and where
-    the pod fits nowhere though nobody is on the way out for it, and can't be helped.
+    Parameters
+    ----------
+    state : ClusterStatePort
+        The cluster.
+    policy : Policy
+        The policy whose `post_filter` selects victims.
+    evictor : Evictor
+        Terminates the victims. It does not check budgets, which victim selection respects on a best-effort basis.
+    budgets : DisruptionBudgets
+        The source of the currently allowed disruptions.
+    sink : EventSinkPort
+        Receives the Nominated events.
+    seed : int, default 0
+        The seed for the policy's random choices, such as the start of the search.
+    namespace_of : callable, optional
+        Maps a workload's name to its namespace. By default always "default".
+    compiled : bool, default False
+        Use the compiled search where it gives the same result. It takes some time to load.
     """
 
     def __init__(
@@ -69,23 +83,23 @@ class Preemptor:
         self._namespace_of = namespace_of
         self._known_rules = all(knows_rules(one) for one in policy.profiles if one.post_filter is not None)
         self._quick = {one: Victims(one, state, seed=seed) for one in policy.profiles} if compiled else {}
-        # By pod; it waits as long as it has its promise.
+        # By pod row. An entry is valid only while the pod has a nominated node.
         self._waits: dict[int, _Wait] = {}
 
     def preempt(self, pod_rows: Ints, now_ns: int) -> None:
-        """Help these pods, which fit nowhere, in this order."""
+        """Try preemption for these unschedulable pods, in order."""
         state = self._state
         if self._policy.post_filter is None:
             return
         priority, promised = state.pod_priority[pod_rows], state.pod_nominated[pod_rows] >= 0
         if priority.max(initial=state.lowest_priority) <= state.lowest_priority and not promised.any():
-            # Nobody has a lower one, whether he has a node or not; looking for the lowest that has takes all pods.
+            # No pod, bound or not, has a lower priority. This check avoids the scan for the lowest bound priority.
             return
         worth = priority > self._lowest()
         if worth.any():
             worth[worth] = self._may_help(pod_rows[worth])
         rows = pod_rows[worth | promised]
-        # When a search for a pod like this one, that was promised nothing, was in vain.
+        # By filter class, the state version at which a search for a pod without a nomination last failed.
         in_vain: dict[int, int] = {}
         for pod, kind in zip(rows.tolist(), self._kinds(rows).tolist(), strict=True):
             node = int(state.pod_nominated[pod])
@@ -100,9 +114,9 @@ class Preemptor:
                 state.nominate(pod, -1)
 
     def find(self, pod: PodColumns, now_ns: int) -> Found | None:
-        """Who has to go for one pod that fits nowhere, None if nobody may or it wouldn't help. Changes nothing.
+        """Return the node and victims for one unschedulable pod, or None if there are none. Changes nothing.
 
-        pod : it need have no row in the state
+        The pod does not need a row in the state.
         """
         row = self._state.pod_row(pod.names[0])
         if self._policy.post_filter is None or pod.priority[0] <= self._lowest():
@@ -113,7 +127,7 @@ class Preemptor:
         return found if found is not None and found.node_row >= 0 else None
 
     def act(self, pod: int, found: Found, now_ns: int) -> None:
-        """Promise this pod the node, which less important ones had been promised in vain, and tell the victims."""
+        """Nominate the selected node for a pod, clear lower-priority nominations to it, and evict the victims."""
         state = self._state
         lose = less_important(state, found.node_row, int(state.pod_priority[pod]))
         if state.pod_nominated[pod] not in (-1, found.node_row):
@@ -129,7 +143,7 @@ class Preemptor:
         self._evictor.preempt(found.victims, f"preempted by {state.pod_name(pod)}", now_ns)
 
     def adopt(self) -> None:
-        """Go on for another preemptor: who waits for whom is read off promises and pods on their way out."""
+        """Resume after another preemptor, recovering the victims from nominations and terminating pods."""
         state, promises = self._state, self._state.node_columns().nominated
         self._waits.clear()
         if promises is not None:
@@ -143,20 +157,20 @@ class Preemptor:
         self._waits = {pod: wait._replace(victims=rows.renumber(wait.victims)) for pod, wait in waits.items()}
 
     def _kinds(self, pod_rows: Ints) -> Codes32:
-        """int32[n]: equal numbers for pods of which no filter tells one from another."""
+        """Return class numbers, int32[n], that are equal for pods that no filter can distinguish."""
         if not self._known_rules:
             return np.arange(len(pod_rows), dtype=np.int32)
         return alike(self._state.pod_columns(pod_rows))
 
     def _lowest(self) -> int:
-        """The lowest priority of a pod that has a node; nobody's is higher where none has."""
+        """Return the lowest priority of a bound pod, or the int32 maximum if no pod is bound."""
         state = self._state
         return int(state.pod_priority.min(where=state.pod_node >= 0, initial=np.iinfo(np.int32).max))
 
     def may_ever_help(self, pod_rows: Ints) -> Mask:
-        """bool[n]: for which of these others might have to go once these are there, too; False holds until others come.
+        """Return which pods, bool[n], could preempt another pod, including another one of these.
 
-        That is as long as nodes are described as they are, and whoever else ends.
+        False remains valid, whichever pods finish, until other pods arrive or a node changes.
         """
         priority = self._state.pod_priority[pod_rows]
         may: Mask = priority > priority.min(initial=2**31 - 1)
@@ -164,10 +178,11 @@ class Preemptor:
         return may
 
     def _may_help(self, pod_rows: Ints, *, emptied: bool = False) -> Mask:
-        """bool[n]: for which of these pods some node would do if all that matter less went; some too many.
+        """Return which pods, bool[n], might fit on some node without its lower-priority pods.
 
-        Those who wait for ever are asked for whenever a pod ends, and a search takes a look at the whole cluster.
-        emptied : if all others went from there as well
+        False positives are possible. This check is a cheap guard: permanently unschedulable pods are retried whenever a
+        pod ends, and a full search scans the whole cluster. With `emptied`, the node's other pods are assumed to have
+        left too.
         """
         state, columns, may = self._state, self._state.node_columns(), np.zeros(len(pod_rows), dtype=np.bool_)
         resources, count = state.requested.shape
@@ -192,7 +207,7 @@ class Preemptor:
         return may
 
     def _waits_for_victims(self, pod: int) -> bool:
-        """Whether those who go for a pod are still there, and nothing was said of their node since."""
+        """Return whether a pod's victims are still on its node, whose state and taints are unchanged."""
         state, wait = self._state, self._waits.get(pod)
         node = int(state.pod_nominated[pod])
         if wait is None or node < 0:
@@ -204,9 +219,9 @@ class Preemptor:
         return int(self._state.node_state[node]), self._state.node_taints(node)
 
     def _search(self, pod: PodColumns, now_ns: int, promised: int) -> Found | None:
-        """Who has to go; None where the pod may not ask, still waits for others to go, or fits by now.
+        """Select victims. Return None if the pod may not preempt, is waiting for victims, or already fits.
 
-        promised : the node that it was promised, -1 for none
+        `nominated` is the pod's nominated node, or -1.
         """
         profile = self._policy.for_pod(pod, 0)
         if profile.post_filter is None:
@@ -235,7 +250,7 @@ class Preemptor:
         )
 
     def _allowed(self, now_ns: int) -> tuple[DisruptionBudget, ...]:
-        """The budgets as the policy knows them."""
+        """Return the budgets with their currently allowed disruptions, in the form that policies read."""
         found = []
         for number, budget in enumerate(self._budgets.budgets):
             selector, namespace = budget.selector, budget.namespace
@@ -248,5 +263,5 @@ class Preemptor:
 
 
 def less_important(state: ClusterStatePort, node_row: int, priority: int) -> Ints:
-    """int64[]: the pods that were promised a node, and matter less than this."""
+    """Return the rows of the pods that are nominated to a node and have a lower priority."""
     return np.flatnonzero((state.pod_nominated == node_row) & (state.pod_priority < priority))

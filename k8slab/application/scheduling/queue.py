@@ -1,4 +1,4 @@
-"""The scheduling queue with a clock: what a simulation and a live scheduler take their next pod from."""
+"""The thread-safe scheduling queue, which reads the time from a clock."""
 
 from __future__ import annotations
 
@@ -20,16 +20,30 @@ _SHOWN = 20
 
 
 class SchedulingQueue:
-    """kube-scheduler v1.34's queue (see PodQueue for its rules), at the clock's time, for any number of threads.
+    """The scheduling queue of kube-scheduler v1.34, driven by a clock and safe for multiple threads.
 
-    clock       : a VirtualClock makes it a simulation, a WallClock real
-    backoff     : podInitialBackoffSeconds and podMaxBackoffSeconds, in nanoseconds
-    hints       : what plug-ins registered for; None for those of the scheduler's policy, else kube-scheduler's own
-    leftover_ns : how long a pod waits for an event at most
+    See `PodQueue` for the rules. With a virtual clock, an idle scheduler should advance to `next_flush_ns()`. A later
+    call still finds the queue in the correct state.
 
-    A clock that jumps should stop at `next_flush_ns()` if the scheduler is idle; a
-    later call finds the queue as it would be anyhow.
+    Parameters
+    ----------
+    clock : TimePort
+        A VirtualClock for a simulation, or a WallClock for real time.
+    backoff : Backoff, optional
+        podInitialBackoffSeconds and podMaxBackoffSeconds, in nanoseconds. By default 1 s and 10 s.
+    hints : mapping of str to tuple of Registration, optional
+        The queueing hints of each plugin. By default those that the scheduler registers with `heed`, or else
+        kube-scheduler's.
+    leftover_ns : int, default 5 minutes
+        How long an unschedulable pod waits for an event before it is retried anyway, in nanoseconds.
 
+    Raises
+    ------
+    InputError
+        If `leftover_ns` is negative.
+
+    Examples
+    --------
     >>> from k8slab.infrastructure.clocks import VirtualClock
     >>> clock = VirtualClock()
     >>> queue = SchedulingQueue(clock)
@@ -54,99 +68,273 @@ class SchedulingQueue:
         self._queue = PodQueue(backoff, hints, clock.now(), leftover_ns)
 
     def heed(self, hints: Hints) -> None:
-        """What the scheduler's plug-ins wait for, unless the queue was made with hints; before any pod comes."""
+        """Register the scheduler's queueing hints. Call this before adding pods.
+
+        Parameters
+        ----------
+        hints : mapping of str to tuple of Registration
+            The hints of each plugin. They are ignored if the queue was created with hints.
+        """
         with self._lock:
             self._queue.heed(hints)
 
     def add(self, pod: PodInfo) -> None:
-        """A new pod waits."""
+        """Add a new pending pod.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Raises
+        ------
+        StateConflict
+            If the queue already has a pod with the same key.
+        """
         with self._lock:
             self._queue.add(pod, self._clock.now())
 
     def pop(self) -> PodInfo | None:
-        """The pod to be scheduled now, None if there is none; it is in flight from here on."""
+        """Take the next pod to schedule. It is in flight until it is done or requeued.
+
+        Returns
+        -------
+        PodInfo or None
+            None if no pod is ready.
+        """
         with self._lock:
             return self._queue.pop(self._clock.now())
 
     def done(self, pod: PodInfo) -> None:
-        """A popped pod is bound, or never comes back."""
+        """Finish a popped pod that was bound or will not be requeued.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Raises
+        ------
+        StateConflict
+            If the pod is not in flight.
+        """
         with self._lock:
             self._queue.done(pod)
 
     def requeue_unschedulable(self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = ()) -> Place:
-        """A popped pod that plug-ins refused comes back; gives where it went."""
+        """Requeue a popped pod that plugins rejected.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+        rejected_by : iterable of str
+            The plugins that rejected a node or the pod.
+        pending : iterable of str, default ()
+            The plugins that returned Pending. If one of their hints matches an event, the pod skips its backoff.
+
+        Returns
+        -------
+        str
+            The pod's new sub-queue, or "gone" if it was deleted in flight.
+
+        Raises
+        ------
+        InputError
+            If no plugin is named, or an argument is a single string.
+        StateConflict
+            If the pod is not in flight.
+        """
         with self._lock:
             return self._queue.requeue_unschedulable(pod, rejected_by, pending, now_ns=self._clock.now())
 
     def requeue_error(self, pod: PodInfo) -> Place:
-        """A popped pod comes back because of an error, or there were no nodes; gives where it went."""
+        """Requeue a popped pod with backoff, after an error or because there were no nodes.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Returns
+        -------
+        str
+            The pod's new sub-queue, or "gone" if it was deleted in flight.
+
+        Raises
+        ------
+        StateConflict
+            If the pod is not in flight.
+        """
         with self._lock:
             return self._queue.requeue_error(pod, self._clock.now())
 
     def update(self, pod: PodInfo) -> Place:
-        """A pod that waits changed; gives where it is now."""
+        """Replace a pending pod with its new version. An unknown pod is added.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The new version.
+
+        Returns
+        -------
+        str
+            The pod's sub-queue after the update.
+        """
         with self._lock:
             return self._queue.update(pod, self._clock.now())
 
     def delete(self, pod: PodInfo) -> bool:
-        """Forget a pod that waits; False if there is none."""
+        """Remove a pending pod.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Returns
+        -------
+        bool
+            False if the queue does not have the pod.
+        """
         with self._lock:
             return self._queue.delete(pod, self._clock.now())
 
     def activate(self, pod: PodInfo) -> bool:
-        """Try a pod now, whatever it waits for; False if it can't be moved."""
+        """Move a pod to the active queue, regardless of backoff and hints.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Returns
+        -------
+        bool
+            False if the pod is unknown, gated, in flight or already active.
+        """
         with self._lock:
             return self._queue.activate(pod, self._clock.now())
 
     def hold(self, pod: PodInfo) -> None:
-        """Keep a preemptor out of the queues while its victims' deletions are sent."""
+        """Gate a preemptor while the deletions of its victims are being sent.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The preemptor.
+        """
         with self._lock:
             self._queue.hold(pod)
 
     def release(self, pod: PodInfo) -> None:
-        """They are sent."""
+        """End a `hold` after the deletions have been sent.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The preemptor.
+        """
         with self._lock:
             self._queue.release(pod)
 
     def move_on(self, event: Event) -> int:
-        """Something happened in the cluster; gives how many pods it moved."""
+        """Requeue the unschedulable pods that a cluster event may help.
+
+        Parameters
+        ----------
+        event : Event
+            A change of a node or a bound pod.
+
+        Returns
+        -------
+        int
+            The number of pods moved.
+
+        Raises
+        ------
+        InputError
+            If the event is about a pending pod. Use `add`, `update` or `delete` for those.
+        """
         with self._lock:
             return self._queue.move_on(event, self._clock.now())
 
     def flush(self) -> int:
-        """Let happen what is due, as every verb does first; gives how many pods that moved."""
+        """Move the pods whose backoff or timeout has expired. Methods that move pods call this first.
+
+        Returns
+        -------
+        int
+            The number of pods moved.
+        """
         with self._lock:
             return self._queue.flush(self._clock.now())
 
     def next_flush_ns(self) -> int | None:
-        """When something is due next, None if never."""
+        """Return the time at which `flush` will next move a pod.
+
+        Returns
+        -------
+        int or None
+            The time in nanoseconds, or None if nothing is scheduled.
+        """
         with self._lock:
             return self._queue.next_flush_ns()
 
     def __len__(self) -> int:
-        """How many pods wait, those in flight left out."""
+        """Return the number of queued pods, excluding those in flight."""
         with self._lock:
             return len(self._queue)
 
     def counts(self) -> dict[Place, int]:
-        """How many pods are where."""
+        """Count the pods in each sub-queue.
+
+        Returns
+        -------
+        dict of str to int
+            The counts for "active", "backoff", "error", "unschedulable", "gated" and "in flight".
+        """
         with self._lock:
             return self._queue.counts()
 
     def get(self, pod: PodInfo) -> QueuedPodInfo | None:
-        """How a pod stands, None if the queue doesn't know it."""
+        """Return the queue status of a pod.
+
+        Parameters
+        ----------
+        pod : PodInfo
+            The pod.
+
+        Returns
+        -------
+        QueuedPodInfo or None
+            None if the queue does not have the pod.
+        """
         with self._lock:
             return self._queue.get(pod)
 
     def pods(self) -> list[QueuedPodInfo]:
-        """How all of them stand, the active in the order they go first."""
+        """Return the queue status of every pod.
+
+        Returns
+        -------
+        list of QueuedPodInfo
+            Grouped by sub-queue, starting with the active pods in scheduling order.
+        """
         with self._lock:
             return self._queue.pods()
 
-    # -- for people ---------------------------------------------------------------------
+    # -- display ------------------------------------------------------------------------
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a pod, in the order of pods(); `k8slab.analysis.frames.FRAMES` says what the columns mean."""
+        """Return the queue as a DataFrame.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per pod, in the order of `pods()`. `k8slab.analysis.frames.FRAMES` describes the columns.
+        """
         import pandas as pd
 
         pods = self.pods()
@@ -170,10 +358,10 @@ class SchedulingQueue:
         pods = self.pods()
         now_ns = self._clock.now()
         blockers = Counter(plugin for one in pods for plugin in one.rejected_by)
-        told = "".join(f"<li>{count:,} refused by {escape(plugin)}</li>" for plugin, count in blockers.most_common())
+        told = "".join(f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in blockers.most_common())
         rows = "".join(_row(one, now_ns) for one in pods[:_SHOWN])
         more = f"<p>and {len(pods) - _SHOWN:,} more</p>" if len(pods) > _SHOWN else ""
-        head = "".join(f"<th>{name}</th>" for name in ("pod", "queue", "priority", "attempts", "waits", "refused by"))
+        head = "".join(f"<th>{name}</th>" for name in ("pod", "queue", "priority", "attempts", "queued", "rejected by"))
         return (
             f"<div><b>Scheduling queue</b>: {escape(_told(self.counts()))}<ul>{told}</ul>"
             f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>{more}</div>"

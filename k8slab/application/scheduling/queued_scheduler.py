@@ -1,4 +1,4 @@
-"""The scheduler's loop: the pod whose turn it is goes to its best node, or back to the queue."""
+"""The reference scheduling loop: pop a pod, then bind it to its best node or requeue it."""
 
 from __future__ import annotations
 
@@ -32,18 +32,31 @@ if TYPE_CHECKING:
 Outcome = Literal["bound", "unschedulable", "preempting", "error", "gated"]
 OUTCOMES: Final[tuple[Outcome, ...]] = ("bound", "unschedulable", "preempting", "error", "gated")
 _PREEMPTED: Final = LEAVING.index("preempted")
-# So many pods share a snapshot at most. Those that differ in what they match are counted apart in it.
+# The maximum number of pods that share a snapshot, which needs counters for each of their selector classes.
 _SHARED: Final = 1024
 _SHOWN: Final = 20
 
 
 class Attempt(NamedTuple):
-    """What came of one try of a pod.
+    """The result of one scheduling attempt.
 
-    outcome : bound, unschedulable, preempting (others leave for it), error, or gated (it came, and isn't tried)
-    node    : where it was bound, or which it was promised; "" for neither
-    message : why it wasn't bound: the scheduler's event text, or the error
-    victims : the names of the pods that were made to leave for it
+    Parameters
+    ----------
+    time_ns : int
+        The time of the attempt in nanoseconds.
+    pod : str
+        The pod's name.
+    namespace : str
+        The pod's namespace.
+    outcome : {"bound", "unschedulable", "preempting", "error", "gated"}
+        "preempting" means that victims are being evicted for the pod. "gated" means that the pod arrived with
+        scheduling gates and was not tried.
+    node : str, default ""
+        The node to which the pod was bound or nominated, if any.
+    message : str, default ""
+        Why the pod was not bound: the text of the scheduler's event, or of the error.
+    victims : tuple of str, default ()
+        The names of the preempted pods.
     """
 
     time_ns: int
@@ -57,9 +70,9 @@ class Attempt(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class _Shared:
-    """A snapshot that several pods are judged on, as long as nothing happens but their own binding.
+    """A snapshot that serves several pods, for as long as their own bindings are the only changes.
 
-    places : the index in the snapshot's pods, by pod row
+    indices : each pod's index in the snapshot, by pod row
     """
 
     snapshot: Snapshot
@@ -67,22 +80,33 @@ class _Shared:
 
 
 class QueuedScheduler:
-    """kube-scheduler's loop on a cluster's state: takes pods from the queue, binds them, preempts, or lets them wait.
+    """kube-scheduler's scheduling loop: pop a pod, then bind it, preempt for it, or requeue it.
 
-    state  : the cluster; what others do to it is read from its journal before each try
-    policy : a Policy or its name; its post_filter, if it has one, preempts
-    queue  : its own, to which nobody else adds pods. SchedulingQueue(clock)
-    clock  : the queue's. A VirtualClock makes it a simulation, a WallClock real
-    seed   : for ties that are drawn
-    evict  : ends victims of a preemption, given their rows int64[]; they are marked as leaving by then, and hold
-             what they have until they are removed, which may be later. By default they go at once
+    This is the reference scheduling loop. Neither simulations, which use `SchedulingController`, nor the orchestrator,
+    which uses `PodScheduler`, run it.
 
-    A policy that samples nodes begins each search where the last one ended. A pod that was promised a node is
-    tried there first, alone.
+    A pod with a nominated node is tried on that node first. A sampling policy starts each search where the previous one
+    ended. A `K8slabError` from a plugin or from binding sends the pod to backoff and is reported in the attempt, and
+    the loop continues. Any thread may change the state between steps.
 
-    An error of a plug-in or of binding sends the pod to its back-off, and is told by the attempt; the loop goes on.
-    Between steps anybody may change the state, from any thread.
+    Parameters
+    ----------
+    state : ClusterStatePort
+        The cluster. External changes are read from its journal before each attempt.
+    policy : str or Policy
+        A policy or its name. It preempts if it has a `post_filter`.
+    queue : SchedulingQueuePort
+        A queue such as ``SchedulingQueue(clock)``. Only this scheduler may add pods to it.
+    clock : ClockPort
+        The queue's clock: a VirtualClock for a simulation, or a WallClock for real time.
+    seed : int, default 0
+        The seed for random tie-breaking.
+    evict : callable, optional
+        Terminates preemption victims, given their rows as int64[n]. They are already marked as terminating, and keep
+        their resources until they are removed, which may happen later. By default they are removed immediately.
 
+    Examples
+    --------
     >>> from k8slab.application import SchedulingQueue
     >>> from k8slab.datasets import Cluster, Workload
     >>> from k8slab.infrastructure.clocks import VirtualClock
@@ -121,7 +145,7 @@ class QueuedScheduler:
     # -- running -------------------------------------------------------------------
 
     def catch_up(self) -> None:
-        """Tell the queue what happened in the cluster since the last time; each try does so first."""
+        """Report the cluster's changes since the last call to the queue. Each attempt does this first."""
         with self._state.lock:
             happened, came = self._informer.catch_up()
             if happened:
@@ -132,22 +156,36 @@ class QueuedScheduler:
                     self._attempts.append(self._told(pod, "gated", message=gates.holds(pod.spec)))
 
     def run_once(self) -> Attempt | None:
-        """Try the pod whose turn it is; None if it is nobody's now."""
+        """Try to schedule the next pod.
+
+        Returns
+        -------
+        Attempt or None
+            None if no pod is ready.
+        """
         with self._state.lock:
             self.catch_up()
             pod = self._queue.pop()
             if pod is None:
                 return None
-            assert pod.row in self._informer.waiting, f"pod {pod.key!r} was added to the queue by somebody else"
+            assert pod.row in self._informer.waiting, f"pod {pod.key!r} was added to the queue outside this scheduler"
             attempt = self._try(pod)
             self._attempts.append(attempt)
             return attempt
 
     def run(self, until_ns: int | None = None) -> int:
-        """Try pods until it is nobody's turn; gives how many tries that took.
+        """Schedule pods until none is ready.
 
-        until_ns : go on until then, sleeping while nobody can be tried. What others change meanwhile is noticed
-                   at the next `next_ns()`
+        Parameters
+        ----------
+        until_ns : int, optional
+            Continue until this time in nanoseconds, sleeping while no pod is ready. External changes during a sleep are
+            noticed at the next `next_ns()`. By default the method never sleeps.
+
+        Returns
+        -------
+        int
+            The number of attempts.
         """
         tried = 0
         while True:
@@ -162,10 +200,16 @@ class QueuedScheduler:
             self._clock.sleep_until(due_ns)
 
     def next_ns(self) -> int | None:
-        """When to come back if nothing else happens, None if never. After run(), nobody can be tried before."""
+        """Return the time at which a pod next becomes ready, if the cluster does not change.
+
+        Returns
+        -------
+        int or None
+            The time in nanoseconds, or None for never. After `run`, no pod is ready before this time.
+        """
         return self._queue.next_flush_ns()
 
-    # -- one try ---------------------------------------------------------------------
+    # -- one attempt -----------------------------------------------------------------
 
     def _try(self, pod: PodInfo) -> Attempt:
         try:
@@ -176,13 +220,13 @@ class QueuedScheduler:
         except K8slabError as error:
             return self._failed(pod, str(error))
         except BaseException:
-            # A fault of a plug-in or Ctrl-C: the loop ends, but the pod isn't lost.
+            # A plugin bug or Ctrl-C ends the loop, but the pod must stay in the queue.
             self._queue.requeue_error(pod)
             raise
         return self._bound(pod, node_row) if node_row >= 0 else self._refused(pod, judged)
 
     def _decide(self, pod: PodInfo) -> tuple[Evaluation, int]:
-        """What the policy makes of a pod, and the row of the node it gets, -1 for none."""
+        """Return the policy's evaluation of a pod, and the row of the chosen node or -1."""
         shared = self._shared_for(pod)
         shared.snapshot.search_start = self._search_start
         judged = self._policy.judge(shared.snapshot, shared.places[pod.row], seed=self._seed)
@@ -190,7 +234,7 @@ class QueuedScheduler:
         return judged, judged.chosen
 
     def _devices(self, pod: PodInfo, node_row: int) -> Ints | None:
-        """int64[1, D]: which of the node's devices the policy gives the pod; None unless it tells them apart."""
+        """Return the GPU units, int64[1, D], that the pod gets; None unless the policy tracks devices."""
         table = None if self._shared is None else self._shared.snapshot.devices
         if self._shared is None or table is None:
             return None
@@ -205,7 +249,7 @@ class QueuedScheduler:
 
     def _refused(self, pod: PodInfo, judged: Evaluation) -> Attempt:
         if not judged.alive.any():
-            # Nothing refused the pod, so no event could be waited for.
+            # No plugin rejected the pod, so no queueing hint could wake it.
             return self._failed(pod, "no nodes available to schedule pods", "unschedulable")
         if self._policy.for_pod(self._state.pod_columns(np.array([pod.row])), 0).post_filter is None:
             return self._wait(pod, judged)
@@ -218,7 +262,7 @@ class QueuedScheduler:
             raise
         if found is not None and found[0].node_row >= 0:
             return self._preempt(pod, judged, *found)
-        # Not so where it mustn't ask, or still waits for victims to end.
+        # A pod keeps its nomination if it may not preempt, or if its victims are still terminating.
         if pod.spec.may_preempt and (found is None or found[0].eligible):
             self._take_promise_back(pod)
         return self._wait(pod, judged)
@@ -245,13 +289,13 @@ class QueuedScheduler:
     # -- preemption --------------------------------------------------------------------
 
     def _may_preempt(self, pod: PodInfo) -> bool:
-        """Whether any pod that runs matters less, so that it is worth a look at every node."""
+        """Return whether any bound pod has a lower priority, which makes a full search worthwhile."""
         running = self._state.pod_node >= 0
         lowest = self._state.pod_priority.min(where=running, initial=np.iinfo(np.int32).max)
         return bool(lowest < pod.priority)
 
     def _preemption(self, pod: PodInfo) -> tuple[Preemption, Snapshot]:
-        # On a snapshot of its own: which pods have to go must not hang on who was judged together.
+        # Use a separate snapshot, so that the victims do not depend on which pods share the current one.
         alone = self._state.pod_columns(np.array([pod.row]))
         spec = replace(pod.spec, nominated_to=pod.nominated)
         snapshot = self._policy.snapshot(self._state.node_columns(), replace(alone, specs=Codes.of([spec])))
@@ -263,7 +307,7 @@ class QueuedScheduler:
         node = self._state.node_names[node_row]
         running = snapshot.placed.pods
         victims = tuple(guest.name for guest in found.victims)
-        # Those that are being deleted already needn't be told again.
+        # Victims that are already terminating are not evicted again.
         fresh = [int(running.rows[guest.row]) for guest in found.victims if not guest.leaving]
         less = less_important(self._state, node_row, pod.priority)
         if len(less):
@@ -280,7 +324,7 @@ class QueuedScheduler:
                 return self._told(pod, "error", node, str(error), victims)
         return self._told(pod, "preempting", node, judged.message(), victims)
 
-    # -- what is judged on ---------------------------------------------------------------
+    # -- shared snapshots ----------------------------------------------------------------
 
     def _shared_for(self, pod: PodInfo) -> _Shared:
         shared = self._shared
@@ -291,9 +335,10 @@ class QueuedScheduler:
         return shared
 
     def _share(self, pod: PodInfo) -> _Shared:
-        """A snapshot for the pod and some that will be tried soon after it: twice as many as the last one served.
+        """Build a snapshot for this pod and those likely to follow: twice as many as the last one served.
 
-        So it costs little where something happens at each try, and nothing to speak of where nothing does.
+        The snapshot thus stays small when the cluster changes at every attempt, and its cost is amortized when it does
+        not.
         """
         rows = np.array([pod.row], dtype=np.int64)
         if self._served_last:
@@ -304,7 +349,7 @@ class QueuedScheduler:
         return _Shared(snapshot, places)
 
     def _next_in_turn(self, pod: PodInfo, count: int) -> Ints:
-        """int64[]: the pod's row and those that go after it, by priority and arrival: a guess, but a good one."""
+        """Return the rows of this pod and its likely successors, estimated from priority and arrival."""
         waiting = np.fromiter(self._informer.waiting, dtype=np.int64, count=len(self._informer.waiting))
         turn = waiting - (self._state.pod_priority[waiting].astype(np.int64) << 32)
         later = turn >= pod.row - (pod.priority << 32)
@@ -318,15 +363,21 @@ class QueuedScheduler:
             self._served_last, self._served = self._served, 0
             self._shared = None
 
-    # -- for people ------------------------------------------------------------------------
+    # -- results and display ---------------------------------------------------------------
 
     @property
     def attempts(self) -> Sequence[Attempt]:
-        """What came of each try so far, in order."""
+        """The result of every attempt so far, in order."""
         return tuple(self._attempts)
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a try, in order; `k8slab.analysis.frames.FRAMES` says what the columns mean."""
+        """Return the attempts as a DataFrame.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per attempt, in order. `k8slab.analysis.frames.FRAMES` describes the columns.
+        """
         import pandas as pd
 
         frame = pd.DataFrame(self._attempts, columns=list(Attempt._fields), dtype=object)
@@ -344,22 +395,22 @@ class QueuedScheduler:
         return (
             f"<div><b>Scheduler, {escape(self._policy.name)}</b>: {escape(self._summary())}"
             f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>"
-            f"{f'<p>and {more:,} before</p>' if more > 0 else ''}</div>"
+            f"{f'<p>and {more:,} earlier</p>' if more > 0 else ''}</div>"
         )
 
     def _summary(self) -> str:
         counts = Counter(attempt.outcome for attempt in self._attempts)
-        return ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in OUTCOMES if counts[outcome]) or "no pod tried"
+        return ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in OUTCOMES if counts[outcome]) or "no attempts"
 
 
 def _refusing(judged: Evaluation) -> set[str]:
-    """The plug-ins that were the first to refuse some node, or that narrowed the nodes."""
+    """Return the plugins that were the first to reject some node, or that restricted nodes in PreFilter."""
     refusing = {judged.filters[index] for index in np.unique(judged.refused_by).tolist() if index >= 0}
     return refusing if judged.prefilter is None else refusing | {judged.prefilter.plugin}
 
 
 def _row(attempt: Attempt) -> str:
     seconds = f"{attempt.time_ns / SECOND_NS:,.3f} s"
-    told = f"{attempt.message}{' for it leave: ' + ', '.join(attempt.victims) if attempt.victims else ''}"
+    told = f"{attempt.message}{' Victims: ' + ', '.join(attempt.victims) if attempt.victims else ''}"
     cells = (seconds, f"{attempt.namespace}/{attempt.pod}", attempt.outcome, attempt.node, told)
     return "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"

@@ -1,4 +1,4 @@
-"""The shipped plug-ins, named as Kubernetes names them, in plain numpy: what explain() shows and small clusters run."""
+"""The built-in plugins, under their Kubernetes names. These NumPy versions serve explain() and small runs."""
 
 from __future__ import annotations
 
@@ -109,8 +109,24 @@ _SCORES: Final[tuple[Callable[[], Score], ...]] = (
 
 
 def shipped_score(name: str) -> Score:
-    """A shipped score by its name, with its defaults. Raises UnknownName.
+    """Return a built-in score plugin with its default settings.
 
+    Parameters
+    ----------
+    name : str
+        The plugin's name.
+
+    Returns
+    -------
+    Score
+
+    Raises
+    ------
+    UnknownName
+        If no built-in score has this name.
+
+    Examples
+    --------
     >>> shipped_score("BestFit")
     BestFit(resources=None)
     """

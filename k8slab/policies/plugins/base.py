@@ -1,4 +1,4 @@
-"""What plug-ins are given, and what they answer."""
+"""The plugin interfaces, with their input and result types."""
 
 from __future__ import annotations
 
@@ -18,20 +18,27 @@ from k8slab.policies.snapshot import Snapshot
 
 Rows = slice | Ints
 
-# Status codes of a node, as kube-scheduler names them: preemption might help, or can't.
+# kube-scheduler's status codes. Preemption may help on an UNSCHEDULABLE node, but not on an UNRESOLVABLE one.
 SUCCESS, UNSCHEDULABLE, UNRESOLVABLE = 0, 1, 2
 STATUS: Final = ("Success", "Unschedulable", "UnschedulableAndUnresolvable")
 
 
 @dataclass(frozen=True, eq=False)
 class Decision:
-    """One pod before nodes: what filters and scores look at.
+    """The input of filter and score plugins: one pod and the nodes to evaluate for it.
 
-    snapshot : the cluster as of this instant, and what is counted in it
-    pod      : the pod's index in `pods`
-    nodes    : the columns of the nodes that are asked about: all, or one of them
-    rows     : which of the snapshot's nodes these are
-    feasible : bool[N]  the nodes that no filter refused; filters see all True
+    Parameters
+    ----------
+    snapshot : SchedulingSnapshot
+        The current cluster, with its counters.
+    pod : int
+        The pod's index in `pods`.
+    nodes : NodeColumns
+        The N nodes to evaluate: all of the snapshot's nodes, or one.
+    rows : slice or int64[N], default slice(None)
+        The rows of these nodes in the snapshot.
+    feasible : bool[N], optional
+        The nodes that passed every filter; all True during filtering. `on` and `of` initialize it.
     """
 
     snapshot: Snapshot
@@ -42,35 +49,92 @@ class Decision:
 
     @classmethod
     def of(cls, nodes: NodeColumns, pods: PodColumns, pod: int) -> Decision:
-        """One pod before all nodes, of which nothing is counted."""
+        """Create the input for one pod and all nodes, on a new snapshot without counters.
+
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The nodes.
+        pods : PodColumns
+            The pods to schedule.
+        pod : int
+            The pod's index in `pods`.
+
+        Returns
+        -------
+        Decision
+        """
         return cls.on(Snapshot(nodes, pods), pod)
 
     @classmethod
     def on(cls, snapshot: Snapshot, pod: int) -> Decision:
-        """One pod before all nodes of a snapshot."""
+        """Create the input for one pod and all nodes of a snapshot.
+
+        Parameters
+        ----------
+        snapshot : SchedulingSnapshot
+            The cluster.
+        pod : int
+            The pod's index in `snapshot.pods`.
+
+        Returns
+        -------
+        Decision
+        """
         return cls(snapshot, pod, snapshot.nodes, feasible=np.ones(len(snapshot.nodes), dtype=np.bool_))
 
     def only(self, node_row: int) -> Decision:
-        """The same pod before one of the nodes."""
+        """Return a copy that is restricted to one node.
+
+        Parameters
+        ----------
+        node_row : int
+            The node's row.
+
+        Returns
+        -------
+        Decision
+        """
         one = slice(node_row, node_row + 1)
         return replace(self, nodes=self.nodes.only(node_row), rows=one, feasible=self.feasible[one])
 
     def among(self, feasible: Mask) -> Decision:
-        """The same pod before the same nodes, of which these are feasible."""
+        """Return a copy with a new set of feasible nodes.
+
+        Parameters
+        ----------
+        feasible : bool[N]
+            The nodes that passed every filter.
+
+        Returns
+        -------
+        Decision
+        """
         return replace(self, feasible=feasible)
 
     def at(self, of_all: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        """Of an array [..., N] over all nodes what concerns these."""
+        """Select the nodes of this decision from a per-node array.
+
+        Parameters
+        ----------
+        of_all : ndarray
+            An array whose last axis covers all of the snapshot's nodes.
+
+        Returns
+        -------
+        ndarray
+            The array with its last axis restricted to `rows`.
+        """
         return of_all[..., self.rows]
 
     @property
     def pods(self) -> PodColumns:
-        """The pods to schedule, of which this is one."""
+        """The pods to schedule, including this one."""
         return self.snapshot.pods
 
     @property
     def spec(self) -> PodSpec:
-        """What the pod says about where it may run."""
+        """The pod's placement constraints and preferences."""
         return self.pods.spec(self.pod)
 
     @property
@@ -80,57 +144,63 @@ class Decision:
 
     @property
     def kin(self) -> int:
-        """The pod's kin in the snapshot."""
+        """The index of the pod's selector equivalence class in the snapshot."""
         return int(self.snapshot.incoming.kin[self.pod])
 
     @property
     def request(self) -> Ints:
-        """int64[R]: what the pod asks for."""
+        """int64[R]: the pod's resource requests."""
         return np.asarray(self.pods.requests[self.pod])
 
     @cached_property
     def used(self) -> Ints:
-        """int64[R, N]: requested once the pod is there."""
+        """int64[R, N]: each node's requested amounts plus the pod's requests."""
         return self.nodes.requested + self.request[:, None]
 
     @property
     def held(self) -> Ints:
-        """int64[R]: what the node's requested would grow by."""
+        """int64[R]: the amounts that binding the pod adds to a node's requested amounts."""
         return self.snapshot.incoming.held(self.pod)
 
     @cached_property
     def held_used(self) -> Ints:
-        """int64[R, N]: requested as it would stand with the pod."""
+        """int64[R, N]: each node's requested amounts plus `held`."""
         return self.nodes.requested + self.held[:, None]
 
     @property
     def scored(self) -> Ints:
-        """int64[R]: what the pod counts in NodeResourcesFit's score."""
+        """int64[R]: the pod's requests as NodeResourcesFit's score counts them."""
         return self.snapshot.incoming.scored(self.pod)
 
     @cached_property
     def scored_used(self) -> Ints:
-        """int64[R, N]: NonZeroRequested with what the pod counts in NodeResourcesFit's score."""
+        """int64[R, N]: each node's NonZeroRequested plus `scored`."""
         used: Ints = self.at(self.snapshot.nonzero) + self.scored[:, None]
         return used
 
     @cached_property
     def free(self) -> Ints:
-        """int64[R, N]: what is free before the pod comes; never below 0."""
+        """int64[R, N]: each node's free capacity without the pod; never negative."""
         return np.asarray(np.maximum(self.nodes.allocatable - self.nodes.requested, 0))
 
     @property
     def schema(self) -> ResourceSchema:
-        """The resources of the rows."""
+        """The resources along the R axis."""
         return self.nodes.schema
 
 
 @dataclass(frozen=True, eq=False)
 class Refusal:
-    """Why some nodes can't have the pod.
+    """A filter's rejection of some nodes for one reason.
 
+    Parameters
+    ----------
+    reason : str
+        The text that is reported for these nodes.
     nodes : bool[N]
-    final : no pod's leaving could help, on all of these nodes or bool[N] on some
+        The rejected nodes.
+    final : bool or bool[N], default False
+        Whether preemption cannot help (UnschedulableAndUnresolvable), for all rejected nodes or per node.
     """
 
     reason: str
@@ -139,12 +209,18 @@ class Refusal:
 
 
 class Filter(Protocol):
-    """Says which nodes can't have a pod, and why.
+    """A filter plugin, which rejects the nodes that cannot run a pod.
 
-    It may also have `skips(decision) -> bool`: nothing to check for this pod, asked once
-    before all nodes; `narrow(decision) -> Narrowing | None`, kube-scheduler's PreFilter;
-    `idle(snapshot) -> bool`: nothing to check for any of the pods; and
-    `heeds_others(decision) -> bool`: other pods may ever matter to this one.
+    A filter has a `name` and a method ``refuse(decision)``, which returns one `Refusal` per reason. It may also define:
+
+    ``skips(decision) -> bool``
+        Whether there is nothing to check for this pod. It is called once, before any node is filtered.
+    ``narrow(decision) -> Narrowing | None``
+        kube-scheduler's PreFilter, which restricts the nodes by name.
+    ``idle(snapshot) -> bool``
+        Whether there is nothing to check for any of the snapshot's pods.
+    ``heeds_others(decision) -> bool``
+        Whether the result for this pod can ever depend on other pods.
     """
 
     @property
@@ -153,12 +229,20 @@ class Filter(Protocol):
 
 
 class Score(Protocol):
-    """Says how good each feasible node is for a pod: the higher the better.
+    """A score plugin, which ranks the feasible nodes for a pod. Higher is better.
 
-    It may also have `passes_over(decision) -> bool`: takes no part for this pod;
-    `idle(snapshot) -> bool`: scores all nodes alike for each of the pods; `heeds_others` as a filter has it; and
-    `by_itself(decision) -> Floats | None`, if it compares nodes: by how much each node's normalized score is above
-    that of one of which nothing is said, where that is so whatever the other nodes are.
+    ``raw(decision)`` returns float64[N], and ``normalize(raw, decision)`` maps it to the final scale, whose maximum is
+    `highest`. ``arguments()`` returns the settings for manifests. A score may also define:
+
+    ``passes_over(decision) -> bool``
+        Whether the plugin skips this pod.
+    ``idle(snapshot) -> bool``
+        Whether it gives all nodes the same score for each of the snapshot's pods.
+    ``heeds_others(decision) -> bool``
+        As for `Filter`.
+    ``by_itself(decision) -> Floats | None``
+        For a plugin that compares nodes: each node's normalized score minus that of a node without the relevant labels,
+        taints or images. None if that difference depends on the other nodes.
     """
 
     @property
@@ -172,10 +256,14 @@ class Score(Protocol):
 
 @dataclass(frozen=True, eq=False)
 class Narrowing:
-    """What a PreFilter leaves of the nodes before any filter looks.
+    """The nodes that a plugin's PreFilter step leaves for filtering.
 
-    names  : the names it leaves, known or not
-    reason : "" or why there can be no node at all
+    Parameters
+    ----------
+    names : tuple of str
+        The remaining node names, whether or not such nodes exist.
+    reason : str, default ""
+        Why no node can be feasible, if the pod is rejected outright.
     """
 
     names: tuple[str, ...]
@@ -183,15 +271,15 @@ class Narrowing:
 
 
 def asks(plugin: object, question: str, decision: Decision) -> Any:
-    """A plug-in's answer to a question that it needn't have an answer to; None then."""
+    """Call an optional plugin method. Return None if the plugin does not define it."""
     method = getattr(plugin, question, None)
     return None if method is None else method(decision)
 
 
 def scaled_to_100(raw: Floats, feasible: Mask, *, lowest_best: bool = False) -> Floats:
-    """kube-scheduler's default normalisation: the highest feasible raw score becomes 100; 0 where the lowest is best.
+    """Apply kube-scheduler's default normalization to non-negative integer scores, float64[N].
 
-    raw : float64[N] of whole numbers, 0 or more
+    The highest feasible score becomes 100, or 0 if `lowest_best` is set.
     """
     most = float(raw[feasible].max(initial=0.0))
     if most == 0.0:

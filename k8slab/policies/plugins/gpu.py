@@ -1,7 +1,7 @@
-"""GPU devices: which nodes have some free for a pod, and the six scores of the FGD study.
+"""The GPU device filter and the scores of the FGD study.
 
-A score looks at the devices that the filter GpuDevices keeps in the snapshot. Where no node has
-GPUs, or no pod asks any, filter and scores have nothing to say.
+The scores read the device table that the GpuDevices filter adds to the snapshot. They have no effect if no node has
+GPUs or no pod requests one.
 """
 
 from __future__ import annotations
@@ -26,13 +26,28 @@ CHOICES: Final = ("fullest", "fragmented", "random")
 
 @dataclass(frozen=True)
 class GpuDevices(GpuDeviceFit):
-    """No node whose GPUs are each too full for the pod's share, or too few of them free, or of models it refuses.
+    """The filter of the FGD policies, which also chooses each pod's devices.
 
-    choice  : which GPU of the node a share gets: the "fullest" that has it, where least is "fragmented", or a
-              "random" one, drawn by the seed
-    typical : the pods that fragmentation and the measures of it have in mind, as `gpu_shapes.counted_shapes` gives
-              them; of these the most frequent that make up 95 %. None for the pods to schedule.
-    largest_cpu_milli, largest_gpus : what scores are in parts of; None for the cluster's largest node
+    It rejects nodes where no single GPU fits the pod's share, too few GPUs are idle, or the pod does not accept the GPU
+    model.
+
+    Parameters
+    ----------
+    choice : {"fullest", "fragmented", "random"}, default "fullest"
+        The GPU that a share gets: the fullest that fits, the one that minimizes fragmentation, or a random one
+        determined by the seed.
+    typical : tuple of tuple, optional
+        The target workload for fragmentation, as returned by `gpu_shapes.counted_shapes`. Its most frequent shapes,
+        covering 95 % of the pods, are used. By default the pods to schedule.
+    largest_cpu_milli : int, optional
+        The mCPU by which scores are normalized. By default that of the cluster's largest node.
+    largest_gpus : int, optional
+        The number of GPUs by which scores are normalized. By default that of the cluster's largest node.
+
+    Raises
+    ------
+    InputError
+        If `choice` is unknown, or a node size is not a positive integer.
     """
 
     choice: str = "fullest"
@@ -43,7 +58,7 @@ class GpuDevices(GpuDeviceFit):
 
     def __post_init__(self) -> None:
         if self.choice not in CHOICES:
-            raise InputError(f"GpuDevices: choice={self.choice!r} is none of {', '.join(map(repr, CHOICES))}")
+            raise InputError(f"GpuDevices: choice={self.choice!r} is not one of {', '.join(map(repr, CHOICES))}")
         for what in ("largest_cpu_milli", "largest_gpus"):
             given = getattr(self, what)
             if given is not None:
@@ -51,16 +66,39 @@ class GpuDevices(GpuDeviceFit):
 
     @classmethod
     def for_score(cls, score: object, **arguments: Any) -> GpuDevices:
-        """As the study's policy of this score chooses devices; of none, at random."""
+        """Create the filter with the device choice that the study pairs with a score.
+
+        Parameters
+        ----------
+        score : GpuScore or None
+            FragmentationGradient selects "fragmented", None selects "random", and any other score selects "fullest".
+        **arguments
+            The other constructor arguments.
+
+        Returns
+        -------
+        GpuDevices
+        """
         gradient = isinstance(score, FragmentationGradient)
         return cls("fragmented" if gradient else "random" if score is None else "fullest", **arguments)
 
     def arguments(self) -> dict[str, Any]:
-        """What decides, as far as it was said."""
+        """Return the settings that are not None, for manifests."""
         return {field.name: value for field in fields(self) if (value := getattr(self, field.name)) is not None}
 
     def prepare(self, snapshot: Snapshot) -> None:
-        """Let the snapshot keep its nodes' devices. Raises InputError for pods that ask memory of shared GPUs."""
+        """Make a snapshot track its nodes' devices.
+
+        Parameters
+        ----------
+        snapshot : SchedulingSnapshot
+            The snapshot, whose `devices` attribute is set if the schema has GPUs.
+
+        Raises
+        ------
+        InputError
+            If a pod requests a share of GPU memory.
+        """
         from k8slab.policies.devices import DeviceTable
 
         names = snapshot.nodes.schema.names
@@ -70,27 +108,40 @@ class GpuDevices(GpuDeviceFit):
             snapshot.devices = DeviceTable(snapshot, self)
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes of other models, for good, and those without devices to give."""
+        """Reject the nodes with the wrong GPU model, which is unresolvable, and those without free devices.
+
+        Parameters
+        ----------
+        decision : Decision
+            The pod and the nodes.
+
+        Returns
+        -------
+        sequence of Refusal
+        """
         accepted = has_accepted_model(decision.nodes, decision.pods, decision.pod)
         free = decision.snapshot.devices.fits(decision.pod, decision.rows)
         return [Refusal(WRONG_MODEL, ~accepted, final=True), Refusal(NO_DEVICES, accepted & ~free)]
 
 
 def _refuse_memory(pods: PodColumns, resource: int) -> None:
-    # The study's fragmentation is of milli: what a share of memory leaves to others it can't tell.
+    # The study defines fragmentation in milli-GPU, so it cannot account for a share of GPU memory.
     asked = pods.requests[:, resource]
     for pod in np.flatnonzero(asked)[:1].tolist():
         raise InputError(
-            f"pod {pods.names[pod]!r} requests {int(asked[pod]):,} of {GPU_MEMORY}, and GpuDevices knows GPUs by milli "
-            f"alone: wanted gpu_milli or nvidia.com/gpu, or a policy without GpuDevices, such as kube-default"
+            f"pod {pods.names[pod]!r} requests {int(asked[pod]):,} of {GPU_MEMORY}, but GpuDevices supports only "
+            "milli-GPU. Request gpu_milli or nvidia.com/gpu, or use a policy without GpuDevices, such as kube-default."
         )
 
 
 @dataclass(frozen=True)
 class GpuScore:
-    """One of the FGD study's scores, 0..100.
+    """The base class of the FGD study's scores, from 0 to 100.
 
-    kernel : the name of its number in k8slab.kernels.scheduling.gpu, where it is computed and told
+    Attributes
+    ----------
+    kernel : str
+        The name of the constant that selects this score in k8slab.kernels.scheduling.gpu, which documents the formula.
     """
 
     name = ""
@@ -98,32 +149,32 @@ class GpuScore:
     highest = 100.0
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether the policy lacks GpuDevices, or there are no GPUs."""
+        """Return whether the policy lacks GpuDevices, or there are no GPUs."""
         return not hasattr(snapshot.devices, "scores")
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether the policy lacks GpuDevices, or there are no GPUs."""
+        """Return whether the policy lacks GpuDevices, or there are no GPUs."""
         return self.idle(decision.snapshot)
 
     def raw(self, decision: Decision) -> Floats:
-        """The integer score."""
+        """Return each node's integer score."""
         from k8slab.kernels.scheduling import gpu
 
         score = decision.snapshot.devices.scores(decision.pod, getattr(gpu, self.kernel))
         return np.asarray(decision.at(score), dtype=np.float64)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The raw score: it is on its scale already."""
+        """Return the raw score, which is already on the final scale."""
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """Nothing: there is one way to compute it."""
+        """Return no settings."""
         return {}
 
 
 @dataclass(frozen=True)
 class FragmentationGradient(GpuScore):
-    """Prefers the node where the pod puts least of the GPUs out of typical pods' reach."""
+    """Prefers the node where the pod adds the least GPU fragmentation for the target workload."""
 
     name = "FragmentationGradient"
     kernel = "FGD"
@@ -131,7 +182,7 @@ class FragmentationGradient(GpuScore):
 
 @dataclass(frozen=True)
 class GpuBestFit(GpuScore):
-    """Prefers the node where least cpu and GPU is left, in parts of the largest node."""
+    """Prefers the node with the least remaining CPU and GPU, normalized by the largest node."""
 
     name = "GpuBestFit"
     kernel = "BEST_FIT"
@@ -139,7 +190,7 @@ class GpuBestFit(GpuScore):
 
 @dataclass(frozen=True)
 class GpuDotProduct(GpuScore):
-    """Prefers the smallest product of free and asked cpu and GPU."""
+    """Prefers the node with the smallest dot product of free and requested CPU and GPU."""
 
     name = "GpuDotProduct"
     kernel = "DOT_PRODUCT"
@@ -155,7 +206,7 @@ class GpuPacking(GpuScore):
 
 @dataclass(frozen=True)
 class GpuClustering(GpuScore):
-    """Prefers nodes whose pods ask alike of GPUs."""
+    """Prefers nodes whose pods have the same kind of GPU request."""
 
     name = "GpuClustering"
     kernel = "CLUSTERING"

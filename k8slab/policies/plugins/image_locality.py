@@ -1,4 +1,4 @@
-"""ImageLocality: nodes that have a pod's images already."""
+"""ImageLocality: prefer nodes that already have a pod's images."""
 
 from __future__ import annotations
 
@@ -19,45 +19,48 @@ _HIGH: Final = 1000 * MIB
 
 @dataclass(frozen=True)
 class ImageLocality:
-    """Prefers nodes that have the pod's images, large ones most, and less where few nodes have them, 0..100."""
+    """Scores nodes from 0 to 100 by the size of the pod's images that they already have.
+
+    Each image's size is scaled by the fraction of nodes that have it.
+    """
 
     name = "ImageLocality"
     highest = 100.0
 
     def raw(self, decision: Decision) -> Floats:
-        """100 * (t - 23 MiB) / (1000 MiB * containers - 23 MiB), t the sizes found, cut to these bounds."""
+        """Return 100 * (t - 23 MiB) / (1000 MiB * containers - 23 MiB), with t the clamped sum of scaled sizes."""
         images = decision.spec.images
         found = np.zeros(len(decision.nodes), dtype=np.int64)
         for image in images:
             size, has = _spread(decision.snapshot.nodes, tagged(image))
             found += size * decision.at(has)
-        # A spec without images is of one container: what is unknown is nowhere.
+        # A spec without images counts as one container whose image is on no node.
         high = _HIGH * max(len(images), 1)
         score: Floats = (100 * (np.clip(found, _LOW, high) - _LOW) // (high - _LOW)).astype(np.float64)
         return score
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no pod names an image, or no node has one."""
+        """Return whether no pod names an image, or no node has one."""
         wanted = any(spec.images for spec in snapshot.pods.specs.values)
         return not wanted or not any(snapshot.nodes.images.values)
 
     def by_itself(self, decision: Decision) -> Floats | None:
-        """Nothing where no node has any of the pod's images; None elsewhere, as it counts how many have them."""
+        """Return zeros if no node has one of the pod's images; else None, as the score depends on all nodes."""
         wanted = {tagged(image) for image in decision.spec.images}
         found = any(not wanted.isdisjoint(item.names) for held in decision.nodes.images.values for item in held)
         return None if found else np.zeros(len(decision.nodes))
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The raw score: it is on its scale already."""
+        """Return the raw score, which is already on the final scale."""
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """Nothing: there is one way to compute it."""
+        """Return no settings."""
         return {}
 
 
 def tagged(image: str) -> str:
-    """An image's name with its tag; a digest has a colon of its own after the last slash.
+    """Append ":latest" unless the image has a tag or digest, that is, a colon after the last slash.
 
     >>> tagged("reg:5000/app"), tagged("app:v1")
     ('reg:5000/app:latest', 'app:v1')
@@ -66,9 +69,9 @@ def tagged(image: str) -> str:
 
 
 def _spread(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, np.dtype[np.bool_]]]:
-    """What finding an image counts, less where few nodes have it; and bool[N] which have it.
+    """Return an image's size, scaled by the fraction of nodes that have it, and those nodes, bool[N].
 
-    The first node that has it says its size.
+    The size is the one that the first such node reports.
     """
     sizes = [next((item.size_bytes for item in held if image in item.names), -1) for held in nodes.images.values]
     size_at = np.array([*sizes, -1], dtype=np.int64)[nodes.images.codes]

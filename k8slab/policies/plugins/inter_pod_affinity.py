@@ -1,4 +1,4 @@
-"""InterPodAffinity: pods that want others near, or far."""
+"""InterPodAffinity: pod affinity and anti-affinity."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ Weighted = tuple[int, PodTerm]
 
 @dataclass(frozen=True, eq=False)
 class Neighbour:
-    """Pods counted by the domains of one key.
+    """The pod count of an affinity term in each domain of its topology key.
 
-    domain : int32[N]  each node's domain, -1 without the key
-    weight : what each counts in the score
+    domain : int32[N]  each node's domain; -1 if the node lacks the key
+    weight : the score contribution of each pod
     """
 
     counter: Counter
@@ -32,24 +32,24 @@ class Neighbour:
 
     @property
     def here(self) -> Ints:
-        """int64[N]: how many each node's domain holds."""
+        """int64[N]: the count in each node's domain."""
         return np.append(self.counter.amounts, 0)[self.domain]
 
     @property
     def anywhere(self) -> bool:
-        """Whether any domain holds one."""
+        """Whether any domain has a nonzero count."""
         return bool(self.counter.amounts.any())
 
 
 @dataclass(frozen=True, eq=False)
 class Neighbours:
-    """What one kin looks at.
+    """The counts that the pods of one selector class depend on.
 
-    existing : owners of required anti-affinity terms that mean this kin
-    wanted   : pods that match all its required affinity terms, by the key of each
-    alone    : it matches all those terms itself, so it may be the first
-    unwanted : pods that match a required anti-affinity term of its own
-    liked    : what its score sums
+    existing      : pods whose required anti-affinity terms match this class
+    affinity      : pods that match all of the class's required affinity terms, per topology key
+    matches_self  : whether the class matches all those terms itself, so that it may be the first of its group
+    anti_affinity : pods that match one of the class's required anti-affinity terms
+    scored        : the weighted counts that the score sums
     """
 
     existing: tuple[Neighbour, ...] = ()
@@ -64,10 +64,14 @@ _NOBODY: Final = Neighbours()
 
 @dataclass(frozen=True)
 class InterPodAffinity:
-    """Required pod affinity and anti-affinity filter, on both sides; preferred ones score.
+    """Filters by required pod affinity and symmetric anti-affinity, and scores by preferred terms.
 
-    hard_weight : what an existing pod's required affinity to this pod counts in the score
-    ignore_preferred_of_existing : a pod that prefers nothing itself isn't scored
+    Parameters
+    ----------
+    hard_weight : int, default 1
+        hardPodAffinityWeight: the score of an existing pod's required affinity term that matches the incoming pod.
+    ignore_preferred_of_existing : bool, default False
+        ignorePreferredTermsOfExistingPods: skip scoring for a pod that has no preferred terms itself.
     """
 
     hard_weight: int = 1
@@ -76,18 +80,18 @@ class InterPodAffinity:
     name = "InterPodAffinity"
     highest = 100.0
 
-    # -- what is counted ---------------------------------------------------------
+    # -- counters ----------------------------------------------------------------
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no pod has terms about others."""
+        """Return whether no pod has affinity or anti-affinity terms."""
         return not any(spec.pod_terms for spec in snapshot.specs)
 
     def label_keys(self, snapshot: Snapshot) -> set[str]:
-        """The label keys that any term's selector asks for."""
+        """Return the label keys that the terms' selectors use."""
         return {rule.key for spec in snapshot.specs for term in spec.pod_terms for rule in term.selector or ()}
 
     def prepare(self, snapshot: Snapshot) -> dict[int, Neighbours]:
-        """What each kin with pods to schedule looks at, with its counters."""
+        """Register the counters, and return the state of each selector class with pods to schedule."""
         return _Compiler(snapshot, self.hard_weight, self.ignore_preferred_of_existing).neighbours()
 
     def _of(self, decision: Decision) -> Neighbours:
@@ -95,19 +99,19 @@ class InterPodAffinity:
         return prepared[decision.kin] if prepared else _NOBODY
 
     def heeds_others(self, decision: Decision) -> bool:
-        """Whether the pod has terms about others, or any others, be they there or not, have terms that mean it."""
+        """Return whether the pod has terms, or matches a term of another pod, bound or not."""
         kin = self._of(decision)
         return bool(kin.existing or kin.wanted or kin.unwanted or kin.liked)
 
     # -- filter -----------------------------------------------------------------
 
     def skips(self, decision: Decision) -> bool:
-        """Whether the pod requires nothing and nobody anywhere requires it to stay away."""
+        """Return whether the pod has no required terms and matches no placed pod's anti-affinity."""
         kin = self._of(decision)
         return not (kin.wanted or kin.unwanted or any(item.anywhere for item in kin.existing))
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes without the wanted pods, then those near unwanted ones, then those whose pods don't want this."""
+        """Reject nodes by the pod's affinity, then its anti-affinity, then existing pods' anti-affinity."""
         kin = self._of(decision)
         unmet = ~self._satisfied(decision, kin)
         none = np.zeros(len(decision.nodes), dtype=np.bool_)
@@ -125,25 +129,25 @@ class InterPodAffinity:
         for item in kin.wanted:
             has_keys &= decision.at(item.domain) >= 0
             near &= decision.at(item.here) > 0
-        # The first of a group that wants its own company may go anywhere.
+        # The first pod of a group with affinity to itself may go to any node that has the topology keys.
         first = kin.alone and not any(item.anywhere for item in kin.wanted)
         return has_keys if first else has_keys & near
 
     # -- score ------------------------------------------------------------------
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether nobody near or far counts for this pod."""
+        """Return whether no placed pod contributes to this pod's score."""
         return not any(item.anywhere for item in self._of(decision).liked)
 
     def raw(self, decision: Decision) -> Floats:
-        """The sum of the weights of all terms that bind this pod to pods in the node's domains, either way."""
+        """Return the sum of the weights of matching terms, in both directions, over each node's domains."""
         total = np.zeros(len(decision.nodes), dtype=np.int64)
         for item in self._of(decision).liked:
             total += item.weight * decision.at(item.here)
         return total.astype(np.float64)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """From 0, the lowest, to 100, the highest; all 0 where these are the same."""
+        """Scale the feasible scores to 0..100. All are 0 if they are equal."""
         some = raw[decision.feasible]
         if not len(some) or some.min() == some.max():
             return np.zeros(len(raw))
@@ -151,14 +155,14 @@ class InterPodAffinity:
         return np.asarray(np.trunc(100.0 * ((raw - least) / (some.max() - least))))
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the settings that differ from the defaults, for manifests."""
         changed = {"hard_weight": self.hard_weight} if self.hard_weight != 1 else {}
         ignoring = {"ignore_preferred_of_existing": True} if self.ignore_preferred_of_existing else {}
         return changed | ignoring
 
 
 class _Compiler:
-    """Makes the counters of all terms, and says which of them each kin looks at."""
+    """Registers the counters of all terms, and assigns them to selector classes."""
 
     def __init__(self, snapshot: Snapshot, hard_weight: int, ignoring: bool) -> None:
         self._snapshot = snapshot
@@ -169,7 +173,7 @@ class _Compiler:
         self._matches: dict[PodTerm, Mask] = {}
 
     def neighbours(self) -> dict[int, Neighbours]:
-        """By kin, for those that have pods to schedule."""
+        """Return the state of each selector class with pods to schedule."""
         hard = self._hard_weight
         existing = self._owned("anti", lambda spec: [(1, term) for term in spec.anti_affinity])
         liking = self._owned("near", lambda spec: spec.near_preferred)
@@ -196,18 +200,18 @@ class _Compiler:
             wanted=tuple(self._counting(("all", spec.affinity, key), key, every) for key in keys),
             alone=bool(spec.affinity) and bool(every[kin]),
             unwanted=tuple(self._near(term, 0) for term in spec.anti_affinity),
-            # A pod that prefers nothing isn't scored by others' terms either, where those are ignored.
+            # With ignorePreferredTermsOfExistingPods, a pod without preferred terms is not scored at all.
             liked=(*(self._near(term, weight) for weight, term in preferred), *liking)
             if preferred or not self._ignoring
             else (),
         )
 
-    # -- terms of pods that are there: the incoming pod must be meant ------------------
+    # -- terms of existing pods, matched against the incoming pod ----------------------
 
     def _owned(
         self, kind: str, terms_of: Callable[[PodSpec], Sequence[Weighted]]
     ) -> list[tuple[PodTerm, Neighbour]]:
-        """Each distinct term with its owners, counted as often as they have it."""
+        """Return each distinct term with a count of the pods that have it, once per occurrence."""
         specs = self._kin.specs
         times: dict[Weighted, Ints] = {}
         for code, spec in enumerate(specs.values):
@@ -219,7 +223,7 @@ class _Compiler:
         ]
 
     def _meant(self, owned: list[tuple[PodTerm, Neighbour]]) -> Mask:
-        """bool[T, G]: which kins each existing pods' term means. Of an unknown namespace no labels are known."""
+        """Return which classes each existing term matches, bool[T, G]. An unknown namespace has no labels."""
         meant = np.zeros((len(owned), len(self._kin)), dtype=np.bool_)
         for row, (term, _) in enumerate(owned):
 
@@ -235,12 +239,12 @@ class _Compiler:
         return self._counting(("term", term), term.topology_key, self._matched(term), weight)
 
     def _matched(self, term: PodTerm) -> Mask:
-        """bool[G]: which kins an incoming pod's term means."""
+        """Return which classes, bool[G], a term of the incoming pod matches."""
         if term in self._matches:
             return self._matches[term]
         names = {*term.namespaces, *self._selected_namespaces(term.among)}
-        # A slip of v1.34: the namespace selector, resolved to names above, is tried once more against no
-        # labels at all, so one of negative rules alone reaches every namespace.
+        # A quirk of v1.34: the namespace selector, already resolved to names above, is evaluated again against an empty
+        # label set. A selector with only negative requirements therefore matches every namespace.
         everywhere = selects(term.among, {})
         there = self._kin.in_namespaces(lambda name: everywhere or name in names)
         self._matches[term] = there & self._kin.selected(term.selector)

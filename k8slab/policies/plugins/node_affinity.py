@@ -1,4 +1,4 @@
-"""NodeAffinity: the labels that a pod, or the profile, wants of its node."""
+"""NodeAffinity: the node labels that a pod or a profile requires or prefers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from k8slab.policies.snapshot import Snapshot
 
 
 def wanted_nodes(spec: PodSpec, nodes: NodeColumns) -> Mask:
-    """bool[N]: nodeSelector and required node affinity, both."""
+    """Return the nodes, bool[N], that match both nodeSelector and required node affinity."""
     mask = node_terms_mask(spec.node_required, nodes.labels, nodes.names)
     for key, value in spec.node_selector:
         column = nodes.labels.get(key)
@@ -27,9 +27,14 @@ def wanted_nodes(spec: PodSpec, nodes: NodeColumns) -> Mask:
 
 @dataclass(frozen=True)
 class NodeAffinity:
-    """nodeSelector and node affinity: required terms filter, preferred ones score.
+    """Filters by nodeSelector and required node affinity, and scores by preferred terms.
 
-    added_required, added_preferred : the profile's own, for all pods
+    Parameters
+    ----------
+    added_required : tuple of NodeTerm, optional
+        The required terms of the profile's addedAffinity, which apply to every pod. By default none.
+    added_preferred : tuple of (int, NodeTerm), default ()
+        The preferred terms of addedAffinity, with their weights.
     """
 
     added_required: NodeTerms | None = None
@@ -39,12 +44,12 @@ class NodeAffinity:
     highest = 100.0
 
     def skips(self, decision: Decision) -> bool:
-        """Whether nobody requires anything."""
+        """Return whether neither the pod nor the profile has requirements."""
         spec = decision.spec
         return self.added_required is None and spec.node_required is None and not spec.node_selector
 
     def narrow(self, decision: Decision) -> Narrowing | None:
-        """Where each required term names its nodes, the nodes that are named."""
+        """Return the named nodes if every required term selects nodes by metadata.name; otherwise None."""
         terms = decision.spec.node_required or ()
         left: set[str] = set()
         for term in terms:
@@ -57,7 +62,7 @@ class NodeAffinity:
         return Narrowing(tuple(sorted(left)), "" if left else "pod affinity terms conflict")
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes that the profile doesn't want, then those that the pod doesn't."""
+        """Reject the nodes that fail the profile's terms, then those that fail the pod's."""
         nodes = decision.nodes
         enforced = node_terms_mask(self.added_required, nodes.labels, nodes.names)
         unwanted = enforced & ~wanted_nodes(decision.spec, nodes)
@@ -67,31 +72,31 @@ class NodeAffinity:
         ]
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether nobody prefers anything."""
+        """Return whether neither the pod nor the profile has preferred terms."""
         return not (decision.spec.node_preferred or self.added_preferred)
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no pod to schedule prefers anything; what is required is a static filter."""
+        """Return whether no preferred terms apply to any pending pod. Required terms are a static filter."""
         return not (self.added_preferred or any(spec.node_preferred for spec in snapshot.pods.specs.values))
 
     def raw(self, decision: Decision) -> Floats:
-        """The sum of the weights of the preferred terms that match."""
+        """Return the sum of the weights of the matching preferred terms."""
         nodes, score = decision.nodes, np.zeros(len(decision.nodes))
         for weight, term in (*decision.spec.node_preferred, *self.added_preferred):
             score += weight * node_term_mask(term, nodes.labels, nodes.names)
         return score
 
     def by_itself(self, decision: Decision) -> Floats | None:
-        """What one preferred term adds to a node's score, whatever the others are; None where there are two."""
+        """Return the node-independent score of a single preferred term, or None if there are several."""
         preferred = (*decision.spec.node_preferred, *self.added_preferred)
         return None if len(preferred) > 1 else np.where(self.raw(decision) > 0, self.highest, 0.0)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The highest becomes 100."""
+        """Scale the scores so that the highest feasible one is 100."""
         return scaled_to_100(raw, decision.feasible)
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the settings that differ from the defaults, for manifests."""
         changed: dict[str, Any] = {}
         if self.added_required is not None:
             changed["added_required"] = [asdict(term) for term in self.added_required]

@@ -1,4 +1,4 @@
-"""NodePorts: a host port is taken once a node."""
+"""NodePorts: each host port can be used only once per node."""
 
 from __future__ import annotations
 
@@ -13,24 +13,30 @@ from k8slab.policies.snapshot import Snapshot
 
 @dataclass(frozen=True)
 class NodePorts:
-    """No node where another pod has one of the host ports that the pod wants."""
+    """Rejects nodes where one of the pod's host ports is in use.
+
+    Parameters
+    ----------
+    name : str, default "NodePorts"
+        The plugin's name.
+    """
 
     name: str = "NodePorts"
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no pod to schedule wants a host port."""
+        """Return whether no pod to schedule requests a host port."""
         return not any(spec.ports for spec in snapshot.pods.specs.values)
 
     def skips(self, decision: Decision) -> bool:
-        """Whether the pod wants no host port."""
+        """Return whether the pod requests no host port."""
         return not decision.spec.ports
 
     def heeds_others(self, decision: Decision) -> bool:
-        """Whether other pods may matter to this one."""
+        """Return whether the result for this pod depends on other pods."""
         return bool(decision.spec.ports)
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes with a port in conflict."""
+        """Reject the nodes with a conflicting port."""
         rows = decision.snapshot.conflicting(decision.spec)
         taken = np.logical_or.reduce(decision.at(decision.snapshot.ports)[rows], axis=0)
         return [Refusal("node(s) didn't have free ports for the requested pod ports", taken)]

@@ -1,8 +1,7 @@
-"""NodeResourcesFit with its strategies, and NodeResourcesBalancedAllocation, in plain numpy.
+"""NodeResourcesFit with its scoring strategies, and NodeResourcesBalancedAllocation, in NumPy.
 
-The kernels compute the same from the same formulas, where they are written out; a
-property test says that both agree. Amounts here are int64 and wrap around beyond it, as
-kube-scheduler's do; nothing is rounded but by the formulas.
+The kernels implement and document the same formulas, and a property test checks that both agree. Amounts are int64 and
+wrap around on overflow, as in kube-scheduler. The only rounding is that of the formulas.
 """
 
 from __future__ import annotations
@@ -31,17 +30,27 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.validation import is_integer
 
-# A score multiplies two weighted parts of 10,000; float64 holds their sums exactly up to here.
+# A score multiplies two weighted fractions of 10,000. Up to this weight, their sums are exact in float64.
 MOST_WEIGHT: Final = 10_000
 _TOLD_FIRST: Final = (PODS, CPU, MEMORY, EPHEMERAL_STORAGE)
 
 
 @dataclass(frozen=True)
 class ResourceScore(ABC):
-    """A score by weighted resources; None weighs them as the class says.
+    """The base class of scores over weighted resources.
 
-    A resource that neither the cluster nor a pod has is left out if its name is one that
-    Kubernetes knows (cpu, memory, ... or with a "/"), and else a typing error.
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        The weight of each resource, from 0 to 10,000. By default cpu and memory have weight 1; the packing scores give
+        weight 1 to every resource except pods. A resource that is not in the schema is ignored if it has a valid
+        Kubernetes name (cpu, memory, ..., or a name with "/"). Any other name is treated as a typo, and raises
+        UnknownName during scoring.
+
+    Raises
+    ------
+    InputError
+        If a weight is not an integer in range.
     """
 
     resources: Mapping[str, int] | None = field(default=None)
@@ -54,11 +63,11 @@ class ResourceScore(ABC):
             whole = is_integer(weight)
             if not whole or not 0 <= weight <= MOST_WEIGHT:
                 raise InputError(
-                    f"{self.name}: weight of {resource!r} is {weight!r}, not a whole number from 0 to {MOST_WEIGHT:,}"
+                    f"{self.name}: weight of {resource!r} is {weight!r}; expected an integer from 0 to {MOST_WEIGHT:,}"
                 )
 
     def weighted(self, schema: ResourceSchema) -> list[tuple[int, int]]:
-        """(row, weight) of the resources that count, in the order given: a float sum shows it."""
+        """Return (row, weight) for each scored resource. The order is kept, since float sums depend on it."""
         if self.resources is None:
             return [(row, 1) for row, name in enumerate(schema.names) if self._counts(name)]
         for resource in self.resources:
@@ -68,7 +77,7 @@ class ResourceScore(ABC):
         return [(schema.index(name), weight) for name, weight in wanted if name in schema.names]
 
     def weights(self, schema: ResourceSchema) -> Ints:
-        """int64[R]: the weight of each resource of a schema."""
+        """Return the weight of each resource of a schema, int64[R]."""
         weights = np.zeros(len(schema), dtype=np.int64)
         for row, weight in self.weighted(schema):
             weights[row] = weight
@@ -78,19 +87,19 @@ class ResourceScore(ABC):
         return resource in (CPU, MEMORY)
 
     def _exists(self, resource: str) -> bool:
-        # kube-scheduler's scores look for it among the scalar resources of a node, where it isn't.
+        # kube-scheduler's scores look up "pods" among a node's scalar resources, and never find it.
         return resource != PODS
 
     @abstractmethod
     def raw(self, decision: Decision) -> Floats:
-        """float64[N]: the score of each node, whole numbers."""
+        """Return each node's integer score as float64[N]."""
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The raw score: it is on its scale already."""
+        """Return the raw score, which is already on the final scale."""
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the settings that differ from the defaults, for manifests."""
         return {} if self.resources is None else {"resources": {name: int(w) for name, w in self.resources.items()}}
 
 
@@ -99,10 +108,10 @@ class ResourceScore(ABC):
 
 @dataclass(frozen=True)
 class _Strategy(ResourceScore):
-    """A mean over resources of a score of what would be used, by weight."""
+    """A weighted mean of per-resource scores of the node's usage with the pod."""
 
     def raw(self, decision: Decision) -> Floats:
-        """The mean, by weight, over the resources that a node has; of scalar ones those that the pod requests."""
+        """Average over the resources that a node has, skipping scalar ones that the pod does not request."""
         total, weights = (np.zeros(len(decision.nodes), dtype=np.int64) for _ in range(2))
         for row, weight in self.weighted(decision.schema):
             if is_scalar(decision.schema.names[row]) and not decision.scored[row]:
@@ -116,7 +125,7 @@ class _Strategy(ResourceScore):
 
     @abstractmethod
     def _part(self, used: Ints, allocatable: Ints) -> Ints:
-        """int64[N]: the score by one resource."""
+        """Return the score of one resource, int64[N]."""
 
     def _counted(self, part: Ints) -> Mask | bool:
         return True
@@ -127,33 +136,55 @@ class _Strategy(ResourceScore):
 
 @dataclass(frozen=True)
 class LeastAllocated(_Strategy):
-    """Prefers idle nodes: kube-scheduler's LeastAllocated, 0..100."""
+    """Prefers idle nodes: kube-scheduler's LeastAllocated, from 0 to 100.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default cpu and memory have weight 1.
+    """
 
     name = "LeastAllocated"
 
     def _part(self, used: Ints, allocatable: Ints) -> Ints:
-        """What would be left, in percent."""
+        """Return the percentage that would remain free."""
         return np.where(used > allocatable, 0, quotient((allocatable - used) * 100, allocatable))
 
 
 @dataclass(frozen=True)
 class MostAllocated(_Strategy):
-    """Prefers full nodes: kube-scheduler's MostAllocated, 0..100."""
+    """Prefers full nodes: kube-scheduler's MostAllocated, from 0 to 100.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default cpu and memory have weight 1.
+    """
 
     name = "MostAllocated"
 
     def _part(self, used: Ints, allocatable: Ints) -> Ints:
-        """What would be in use, in percent."""
+        """Return the percentage that would be in use."""
         return quotient(np.minimum(used, allocatable) * 100, allocatable)
 
 
 @dataclass(frozen=True)
 class RequestedToCapacityRatio(_Strategy):
-    """Scores utilization by a broken line: kube-scheduler's RequestedToCapacityRatio, 0..100.
+    """Scores utilization with a piecewise linear function, from 0 to 100.
 
-    shape : points (utilization in percent, score 0..10), utilization rising. The
-    default is best near 70 %. (kube-scheduler has none; its manual's, (0, 0), (100, 10),
-    is MostAllocated by another name.)
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default cpu and memory have weight 1.
+    shape : tuple of (int, int), default ((0, 0), (70, 10), (100, 5))
+        Points of (utilization in percent, score from 0 to 10), with increasing utilization. The default peaks at 70 %.
+        kube-scheduler has no default, and the example in its documentation, (0, 0), (100, 10), is equivalent to
+        MostAllocated.
+
+    Raises
+    ------
+    InputError
+        If the shape or a weight is invalid.
     """
 
     shape: tuple[tuple[int, int], ...] = ((0, 0), (70, 10), (100, 5))
@@ -169,13 +200,13 @@ class RequestedToCapacityRatio(_Strategy):
         inside = all(0 <= x <= 100 and 0 <= y <= 10 for x, y in points)
         if not points or not rising or not inside:
             raise InputError(
-                f"{self.name}: shape {self.shape!r} must be points of whole numbers "
-                "(utilization 0..100, score 0..10), utilization rising"
+                f"{self.name}: shape {self.shape!r} must be integer points "
+                "(utilization 0..100, score 0..10) with increasing utilization"
             )
         object.__setattr__(self, "shape", points)
 
     def _part(self, used: Ints, allocatable: Ints) -> Ints:
-        """The line's value."""
+        """Evaluate the piecewise linear function."""
         percent = np.where(used > allocatable, 100, quotient(used * 100, allocatable))
         x, y = self.shape[0]
         line = np.full(percent.shape, 10 * y, dtype=np.int64)
@@ -193,21 +224,30 @@ class RequestedToCapacityRatio(_Strategy):
         return np.asarray(np.floor(mean + 0.5))
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the shape and any resource weights, for manifests."""
         return super().arguments() | {"shape": [list(point) for point in self.shape]}
 
 
 def quotient(a: Ints, b: Ints) -> Ints:
-    """a / b towards zero, as Go divides; numpy's // goes down. b : above 0"""
+    """Divide by a positive `b`, rounding toward zero as Go does. NumPy's // rounds down."""
     down: Ints = a // b
     return np.asarray(down + ((a < 0) & (down * b != a)))
 
 
 @dataclass(frozen=True)
 class NodeResourcesFit:
-    """What the pod asks for must be free; a resource it asks nothing of doesn't matter. Scores by a strategy.
+    """Rejects nodes without enough free capacity, and scores the others with a strategy.
 
-    ignored, ignored_groups : extended resources, or prefixes of their names, that the filter passes over
+    Resources that the pod does not request are not checked.
+
+    Parameters
+    ----------
+    strategy : ResourceScore, default LeastAllocated()
+        The scoring strategy.
+    ignored : tuple of str, default ()
+        Extended resources that the filter does not check.
+    ignored_groups : tuple of str, default ()
+        Prefixes, up to the "/", of extended resources that the filter does not check.
     """
 
     strategy: ResourceScore = field(default_factory=LeastAllocated)
@@ -218,11 +258,11 @@ class NodeResourcesFit:
 
     @property
     def highest(self) -> float:
-        """The strategy's."""
+        """The maximum score of the strategy."""
         return self.strategy.highest
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes by each resource that is short; a node may be short of several."""
+        """Return one rejection per insufficient resource. A node may appear in several."""
         nodes, refusals = decision.nodes, []
         for row in self._order(decision.schema):
             name, asked = decision.schema.names[row], decision.request[row]
@@ -236,24 +276,24 @@ class NodeResourcesFit:
 
     @staticmethod
     def _order(schema: ResourceSchema) -> list[int]:
-        """As kube-scheduler tells them: pods, cpu, memory, ephemeral-storage, the others by name."""
+        """Return rows in kube-scheduler's reporting order: pods, cpu, memory, ephemeral-storage, then by name."""
         first = [schema.index(name) for name in _TOLD_FIRST if name in schema.names]
         return first + [schema.index(name) for name in sorted(set(schema.names) - set(_TOLD_FIRST))]
 
     def ignores(self, name: str) -> bool:
-        """Whether the filter passes over a resource."""
+        """Return whether the filter ignores a resource."""
         return is_extended(name) and (name in self.ignored or name.split("/")[0] in self.ignored_groups)
 
     def raw(self, decision: Decision) -> Floats:
-        """The strategy's score."""
+        """Return the strategy's score."""
         return self.strategy.raw(decision)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The raw score: it is on its scale already."""
+        """Return the raw score, which is already on the final scale."""
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the strategy and the settings that differ from the defaults, for manifests."""
         ignoring = {"ignored": list(self.ignored), "ignored_groups": list(self.ignored_groups)}
         changed = {key: value for key, value in ignoring.items() if value}
         return {"strategy": self.strategy.name, **self.strategy.arguments(), **changed}
@@ -264,16 +304,22 @@ class NodeResourcesFit:
 
 @dataclass(frozen=True)
 class BalancedAllocation(ResourceScore):
-    """Prefers nodes whose resources would be equally full: kube-scheduler's, 0..100."""
+    """Prefers nodes whose resources would be equally utilized, from 0 to 100, as kube-scheduler.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        The resources to balance: those with a nonzero weight. By default cpu and memory.
+    """
 
     name = "NodeResourcesBalancedAllocation"
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether the pod asks for none of the resources."""
+        """Return whether the pod requests none of the resources."""
         return not any(decision.held[row] for row, _ in self.weighted(decision.schema))
 
     def raw(self, decision: Decision) -> Floats:
-        """trunc(100 * (1 - standard deviation of the fractions))."""
+        """Return trunc(100 * (1 - standard deviation of the utilization fractions))."""
         rows = [row for row, _ in self.weighted(decision.schema)]
         rows = [row for row in rows if decision.held[row] or not is_scalar(decision.schema.names[row])]
         allocatable = decision.nodes.allocatable[rows]
@@ -281,7 +327,7 @@ class BalancedAllocation(ResourceScore):
         fractions = np.minimum(1.0, decision.held_used[rows] / np.maximum(allocatable, 1))
         count = has.sum(axis=0)
         total, spread, apart = (np.zeros(count.shape) for _ in range(3))
-        for row, owns in zip(fractions, has, strict=True):  # row by row: the order of a float sum shows
+        for row, owns in zip(fractions, has, strict=True):  # row by row, since float sums depend on the order
             total += np.where(owns, row, 0.0)
             apart = np.where(owns, row - apart, apart)
         mean = total / np.maximum(count, 1)

@@ -1,4 +1,4 @@
-"""NodeUnschedulable, NodeName and SchedulingGates: the short ones."""
+"""The NodeUnschedulable, NodeName and SchedulingGates plugins."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.policies.plugins.base import Decision, Refusal
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
-# kube-scheduler doesn't look at a node's health: the control plane taints what isn't healthy.
+# kube-scheduler does not check node health. The control plane taints unhealthy nodes instead.
 TAINT_OF: Final = {
     NODE_STATES.index(NodeState.CORDONED): _CORDONED,
     NODE_STATES.index(NodeState.NOT_READY): Taint("node.kubernetes.io/not-ready"),
@@ -25,12 +25,18 @@ TAINT_OF: Final = {
 
 @dataclass(frozen=True)
 class NodeUnschedulable:
-    """No cordoned node, and none that isn't ready, unless the pod tolerates the taint that says so."""
+    """Rejects cordoned and unready nodes, unless the pod tolerates the corresponding taint.
+
+    Parameters
+    ----------
+    name : str, default "NodeUnschedulable"
+        The plugin's name.
+    """
 
     name: str = "NodeUnschedulable"
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes that are cordoned or not ready."""
+        """Reject the nodes that are cordoned or not ready."""
         refusals = []
         for state, taint in TAINT_OF.items():
             nodes = decision.nodes.state == state
@@ -45,18 +51,24 @@ class NodeUnschedulable:
 
 
 def _has_taint(taints: Codes[Taints], key: str) -> Mask:
-    """bool[N]: the nodes with a taint of this key: by that TaintToleration judges whether they are ready."""
+    """Return the nodes, bool[N], that have a taint with this key. TaintToleration handles those."""
     return np.array([*(any(taint.key == key for taint in some) for some in taints.values), False])[taints.codes]
 
 
 @dataclass(frozen=True)
 class NodeName:
-    """The node that the pod names, if it names one."""
+    """Restricts a pod to the node in its spec.nodeName, if that is set.
+
+    Parameters
+    ----------
+    name : str, default "NodeName"
+        The plugin's name.
+    """
 
     name: str = "NodeName"
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """All nodes of other names."""
+        """Reject all nodes with another name."""
         wanted = decision.spec.node_name
         if not wanted:
             return []
@@ -66,12 +78,18 @@ class NodeName:
 
 @dataclass(frozen=True)
 class SchedulingGates:
-    """Holds a pod back while it has scheduling gates; asked before the queue."""
+    """Keeps a pod out of the active queue while it has scheduling gates (PreEnqueue).
+
+    Parameters
+    ----------
+    name : str, default "SchedulingGates"
+        The plugin's name.
+    """
 
     name: str = "SchedulingGates"
 
     def holds(self, spec: PodSpec) -> str:
-        """Why a pod has to wait, "" if it hasn't.
+        """Return the reason why a pod is gated, or "" if it is not.
 
         >>> SchedulingGates().holds(PodSpec(gates=("quota", "image")))
         'waiting for scheduling gates: [quota image]'

@@ -1,4 +1,4 @@
-"""The general packing scores: best fit, worst fit, dot product. Not kube-scheduler's."""
+"""Bin packing scores that kube-scheduler does not have: best fit, worst fit and dot product."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ class _FineScore(ResourceScore):
 
     @staticmethod
     def _parts(amount: Ints, decision: Decision) -> Ints:
-        """floor(10,000 * amount / largest), 0 where no node has the resource. amount : int64[R, ...]"""
+        """Return floor(10,000 * amount / largest) for int64[R, ...] amounts; 0 if no node has the resource."""
         largest = decision.nodes.allocatable.max(axis=1, initial=0)[:, None]
         if (largest > LARGEST_EXACT_AMOUNT).any():
             most = int(largest.max())
             limit = f"{LARGEST_EXACT_AMOUNT:,}"
-            raise InputError(f"a node has {most:,} of a resource; a packing score counts up to {limit}")
-        # By a hundredth and then a hundredth of that: 10,000 times the largest amount is beyond int64.
+            raise InputError(f"a node has {most:,} of a resource; packing scores support at most {limit}")
+        # Scale by 100 twice, because 10,000 times the largest amount would overflow int64.
         hundredths, rest = np.divmod(100 * amount, np.maximum(largest, 1))
         parts: Ints = 100 * hundredths + 100 * rest // np.maximum(largest, 1)
         return np.where(largest > 0, parts, 0)
@@ -49,34 +49,52 @@ class _FineScore(ResourceScore):
 
 @dataclass(frozen=True)
 class WorstFit(_FineScore):
-    """Prefers the node where most would be left, in parts of the largest node, 0..10,000."""
+    """Prefers the node with the most remaining capacity, normalized by the largest node; 0 to 10,000.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default every resource except pods has weight 1.
+    """
 
     name = "WorstFit"
 
     def raw(self, decision: Decision) -> Floats:
-        """What would be left."""
+        """Return the weighted mean of the remaining capacity."""
         return self._left(decision).astype(np.float64)
 
 
 @dataclass(frozen=True)
 class BestFit(_FineScore):
-    """Prefers the node where least would be left, in parts of the largest node, 0..10,000."""
+    """Prefers the node with the least remaining capacity, normalized by the largest node; 0 to 10,000.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default every resource except pods has weight 1.
+    """
 
     name = "BestFit"
 
     def raw(self, decision: Decision) -> Floats:
-        """10,000 less what would be left."""
+        """Return 10,000 minus the weighted mean of the remaining capacity."""
         return (FINE - self._left(decision)).astype(np.float64)
 
 
 @dataclass(frozen=True)
 class DotProduct(_FineScore):
-    """Prefers the node whose free resources lie along the pod's request (Tetris), 0..10,000."""
+    """Prefers the node whose free resources align best with the pod's request (Tetris); 0 to 10,000.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        Resource weights; see `ResourceScore`. By default every resource except pods has weight 1.
+    """
 
     name = "DotProduct"
 
     def raw(self, decision: Decision) -> Floats:
-        """The mean of what is free, weighed by what is asked for, rounded up."""
+        """Return the mean free capacity, weighted by the normalized requests, which are rounded up."""
         weights = self.weights(decision.schema)
         demand = weights * -self._parts(-decision.request[:, None], decision)[:, 0]
         free = self._parts(decision.free, decision)

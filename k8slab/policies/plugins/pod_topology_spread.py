@@ -1,4 +1,4 @@
-"""PodTopologySpread: pods of a kind evenly over zones, hosts or any other domain."""
+"""PodTopologySpread: spread matching pods evenly over zones, hosts or other topology domains."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ SYSTEM_DEFAULTS: Final = (
     SpreadConstraint(ZONE, 5, False, None),
 )
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
-# The smallest count where no domain is seen at all.
+# The minimum count when there is no eligible domain.
 _NONE_SEEN: Final = 2**31 - 1
 
 
 @dataclass(frozen=True, eq=False)
 class Spread:
-    """One constraint of one kin, counted.
+    """The pod counts of one constraint of one selector class.
 
-    counter : matching pods by domain; for a score by host, by node
-    domain  : int32[N]  each node's domain, whether it counts there or not; -1 without the key
-    has_key : bool[N]
-    itself  : 1 if the pod matches its own constraint
+    counter    : matching pods per domain; per node for a soft hostname constraint
+    domain     : int32[N]  each node's domain, even if the node is excluded from counting; -1 if it lacks the key
+    has_key    : bool[N]
+    self_match : 1 if the pod matches its own selector, otherwise 0
     """
 
     constraint: SpreadConstraint
@@ -48,20 +48,20 @@ class Spread:
 
     @cached_property
     def seen(self) -> Mask:
-        """bool[D]: the domains that some node that counts is in."""
+        """bool[D]: the domains that contain an eligible node."""
         seen = np.zeros(len(self.counter.amounts), dtype=np.bool_)
         seen[self.counter.domain[self.counter.domain >= 0]] = True
         return seen
 
     @property
     def here(self) -> Ints:
-        """int64[N]: matching pods in each node's domain."""
+        """int64[N]: the number of matching pods in each node's domain."""
         return np.append(self.counter.amounts, 0)[self.domain]
 
 
 @dataclass(frozen=True, eq=False)
 class Spreads:
-    """The constraints of one kin. usable : bool[N], nodes that the score doesn't pass over."""
+    """The constraints of one selector class. `usable`, bool[N], marks the nodes that are scored."""
 
     hard: tuple[Spread, ...]
     soft: tuple[Spread, ...]
@@ -73,11 +73,13 @@ _NO_SPREADS: Final = Spreads((), (), np.ones(0, dtype=np.bool_))
 
 @dataclass(frozen=True)
 class PodTopologySpread:
-    """DoNotSchedule constraints filter, ScheduleAnyway ones score.
+    """Filters by DoNotSchedule constraints, and scores by ScheduleAnyway constraints.
 
-    defaults : for pods without constraints of their own; None for kube-scheduler's system
-               defaults (hostname 3, zone 5, ScheduleAnyway), else the profile's list. Their
-               selector is that of the services and the controller that the pod belongs to.
+    Parameters
+    ----------
+    defaults : tuple of SpreadConstraint, optional
+        The constraints of pods that have none. Their selector is derived from the pod's services and controller. By
+        default kube-scheduler's system defaults: ScheduleAnyway, with maxSkew 3 by hostname and 5 by zone.
     """
 
     defaults: tuple[SpreadConstraint, ...] | None = None
@@ -85,16 +87,16 @@ class PodTopologySpread:
     name = "PodTopologySpread"
     highest = 100.0
 
-    # -- what is counted ---------------------------------------------------------
+    # -- counters ----------------------------------------------------------------
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no pod to schedule can have constraints."""
+        """Return whether no pod to schedule can have constraints."""
         objects = snapshot.nodes.objects
         by_default = bool(objects.services or objects.controllers) and self.defaults != ()
         return not by_default and not any(spec.spread for spec in snapshot.pods.specs.values)
 
     def label_keys(self, snapshot: Snapshot) -> set[str]:
-        """The label keys that a constraint's selector may ask for."""
+        """Return the label keys that the constraints' selectors may use."""
         objects = snapshot.nodes.objects
         selectors = [service.selector for service in objects.services]
         selectors += [controller.selector for controller in objects.controllers]
@@ -102,7 +104,7 @@ class PodTopologySpread:
         return {rule.key for selector in (*selectors, *own) for rule in selector or ()}
 
     def prepare(self, snapshot: Snapshot) -> dict[int, Spreads]:
-        """The constraints of each kin that has some, with their counters."""
+        """Register the counters, and return the state of each selector class that has constraints."""
         spreads = {kin: self._spreads(snapshot, kin) for kin in snapshot.incoming_kin}
         return {kin: found for kin, found in spreads.items() if found.hard or found.soft}
 
@@ -122,7 +124,7 @@ class PodTopologySpread:
         return _selecting(defaults, default_selector(snapshot, kin))
 
     def hard_defaults(self, pod: PodInfo, objects: ApiObjects) -> tuple[SpreadConstraint, ...]:
-        """The DoNotSchedule constraints of a pod that has none of its own."""
+        """Return the default DoNotSchedule constraints for a pod that has no constraints."""
         hard = [constraint for constraint in self.defaults or () if constraint.hard]
         if not hard:
             return ()
@@ -134,11 +136,11 @@ class PodTopologySpread:
         return prepared.get(decision.kin, _NO_SPREADS) if prepared else _NO_SPREADS
 
     def heeds_others(self, decision: Decision) -> bool:
-        """Whether the pod has constraints, but for those that `soft_alone` gives."""
+        """Return whether the pod has constraints other than those that `soft_alone` returns."""
         return self._of(decision) is not _NO_SPREADS and not self.soft_alone(decision)
 
     def soft_alone(self, decision: Decision) -> tuple[SpreadConstraint, ...]:
-        """The pod's constraints, if all of them are soft and count whoever they select on every node; () if not."""
+        """Return the pod's constraints if all are soft and count matching pods on every node; otherwise ()."""
         spreads, spec = self._of(decision), decision.spec
         found = tuple(spread.constraint for spread in spreads.soft)
         picky = spec.node_selector or spec.node_required
@@ -148,11 +150,11 @@ class PodTopologySpread:
     # -- filter -----------------------------------------------------------------
 
     def skips(self, decision: Decision) -> bool:
-        """Whether the pod has no DoNotSchedule constraint."""
+        """Return whether the pod has no DoNotSchedule constraint."""
         return not self._of(decision).hard
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes that lack a key, and those whose domain would be too full."""
+        """Reject the nodes that lack a topology key, and those where the pod would exceed maxSkew."""
         lacking, skewed = (np.zeros(len(decision.nodes), dtype=np.bool_) for _ in range(2))
         for spread in self._of(decision).hard:
             has_key = decision.at(spread.has_key)
@@ -166,11 +168,11 @@ class PodTopologySpread:
     # -- score ------------------------------------------------------------------
 
     def passes_over(self, decision: Decision) -> bool:
-        """Whether the pod has no ScheduleAnyway constraint."""
+        """Return whether the pod has no ScheduleAnyway constraint."""
         return not self._of(decision).soft
 
     def raw(self, decision: Decision) -> Floats:
-        """The rounded sum over constraints of matching pods * ln(domains + 2) + maxSkew - 1."""
+        """Return the rounded sum over constraints of matching pods * ln(domains + 2) + maxSkew - 1."""
         spreads = self._of(decision)
         candidates = decision.feasible & decision.at(spreads.usable)
         total = np.zeros(len(decision.nodes))
@@ -184,7 +186,7 @@ class PodTopologySpread:
         return np.where(candidates, whole + (total - whole >= 0.5), 0.0)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The fullest node gets 100 * least / most, the emptiest 100; a node that lacks a key 0."""
+        """Map the lowest raw score to 100 and the highest to 100 * min / max. Nodes that lack a key get 0."""
         usable = decision.at(self._of(decision).usable)
         candidates = decision.feasible & usable
         if not candidates.any():
@@ -194,7 +196,7 @@ class PodTopologySpread:
         return np.where(candidates, scaled, 0.0)
 
     def arguments(self) -> dict[str, Any]:
-        """What makes this plug-in differ from its default, for manifests."""
+        """Return the settings that differ from the defaults, for manifests."""
         return {} if self.defaults is None else {"defaults": [asdict(constraint) for constraint in self.defaults]}
 
 
@@ -207,7 +209,7 @@ def _keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:
 
 
 def _having(snapshot: Snapshot, keys: tuple[str, ...] | None) -> Mask:
-    """bool[N]: the nodes that have all these labels; None asks for none."""
+    """Return the nodes, bool[N], that have all these label keys; all nodes if `keys` is None."""
     mask = np.ones(len(snapshot.nodes), dtype=np.bool_)
     for key in keys or ():
         mask &= snapshot.domains(key).codes >= 0
@@ -215,9 +217,9 @@ def _having(snapshot: Snapshot, keys: tuple[str, ...] | None) -> Mask:
 
 
 def _counted(snapshot: Snapshot, kin: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None) -> Spread:
-    """A constraint counted by domain, over the nodes that have the labels of `scope` and that it includes.
+    """Count a constraint's pods by domain, on the nodes that it includes and that have the keys in `scope`.
 
-    Without a scope a node that lacks the key is in the domain of the empty value.
+    If `scope` is None, a node without the topology key belongs to the domain of the empty value.
     """
     column = snapshot.domains(constraint.topology_key)
     has_key, domain = column.codes >= 0, column.codes
@@ -248,17 +250,18 @@ def _counted(snapshot: Snapshot, kin: int, constraint: SpreadConstraint, scope: 
     counter = snapshot.counter(
         identity,
         (domain, len(column.values)),
-        # A slip of v1.34: a selector that matches all counts none.
+        # A quirk of v1.34: an empty selector matches all pods but counts none.
         here & selected & ~kins.leaving & bool(constraint.selector),
         counting=counting,
-        # And another: neither that nor whether a pod is leaving is asked when it comes or goes within a cycle.
+        # Another quirk: pods added or removed within a cycle count even if the selector is empty or they are
+        # terminating.
         told=here & selected,
     )
     return Spread(constraint, counter, domain, has_key, int(selected[kin]))
 
 
 def _scored(snapshot: Snapshot, kin: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None) -> Spread:
-    """A constraint counted for its score: on the very node where the domain is the host."""
+    """Count a soft constraint's pods: per node for the hostname key, otherwise per domain."""
     if constraint.topology_key != HOSTNAME:
         return _counted(snapshot, kin, constraint, scope)
     kins = snapshot.kin
@@ -271,7 +274,7 @@ def _scored(snapshot: Snapshot, kin: int, constraint: SpreadConstraint, scope: t
 
 
 def default_selector(snapshot: Snapshot, kin: int) -> Selector:
-    """What default constraints count: the selectors of the kin's services, and that of its controller; () for none."""
+    """Return the merged selectors of a class's services and controller, or () if it has none."""
     kins = snapshot.kin
 
     def mine(selector: Selector | None) -> bool:
@@ -283,7 +286,7 @@ def default_selector(snapshot: Snapshot, kin: int) -> Selector:
 def _selector_of_owners(
     objects: ApiObjects, namespace: str | None, owner: Owner | None, mine: Callable[[Selector | None], bool]
 ) -> Selector:
-    """mine : whether a selector matches the pod"""
+    """Merge the selectors of a pod's controller and of the services for which `matches` is true."""
     equal: dict[str, Requirement] = {}
     for service in objects.services:
         if service.namespace == namespace and mine(service.selector):
@@ -291,7 +294,7 @@ def _selector_of_owners(
     others: Selector = ()
     for controller in objects.controllers:
         if (controller.namespace, controller.owner) == (namespace, owner):
-            if controller.owner.kind == "ReplicationController":  # a plain map, as a service's
+            if controller.owner.kind == "ReplicationController":  # its selector is a plain map, like a service's
                 equal |= {rule.key: rule for rule in controller.selector or ()}
             else:
                 others = controller.selector or ()

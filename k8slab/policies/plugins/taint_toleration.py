@@ -1,4 +1,4 @@
-"""TaintToleration: hard taints keep pods away, soft ones make a node less liked."""
+"""TaintToleration: hard taints reject a node, and soft taints lower its score."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from k8slab.policies.snapshot import Snapshot
 
 
 def tainted(nodes: NodeColumns, tolerations: Tolerations) -> Mask:
-    """bool[N]: the nodes with a hard taint that isn't tolerated."""
+    """Return the nodes, bool[N], that have an untolerated NoSchedule or NoExecute taint."""
 
     def keeps_away(taints: Taints) -> bool:
         return any(taint.hard and not any(item.tolerates(taint) for item in tolerations) for taint in taints)
@@ -25,13 +25,13 @@ def tainted(nodes: NodeColumns, tolerations: Tolerations) -> Mask:
 
 @dataclass(frozen=True)
 class TaintToleration:
-    """No node with a NoSchedule or NoExecute taint that the pod doesn't tolerate; fewer PreferNoSchedule ones."""
+    """Rejects untolerated NoSchedule and NoExecute taints, and penalizes PreferNoSchedule taints."""
 
     name = "TaintToleration"
     highest = 100.0
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
-        """The nodes by the first taint that the pod doesn't tolerate."""
+        """Reject nodes, grouped by their first untolerated taint."""
         tolerations = decision.tolerations
         refused: dict[str, Mask] = {}
         taints = decision.nodes.taints
@@ -45,7 +45,7 @@ class TaintToleration:
         return [Refusal(reason, nodes, final=True) for reason, nodes in refused.items() if nodes.any()]
 
     def raw(self, decision: Decision) -> Floats:
-        """How many PreferNoSchedule taints the pod doesn't tolerate."""
+        """Return each node's number of untolerated PreferNoSchedule taints."""
         soft = [item for item in decision.tolerations if item.effect in ("", "PreferNoSchedule")]
 
         def unwelcome(taint: Taint) -> bool:
@@ -56,18 +56,18 @@ class TaintToleration:
         return np.array([*counts, 0], dtype=np.float64)[taints.codes]
 
     def idle(self, snapshot: Snapshot) -> bool:
-        """Whether no node has a PreferNoSchedule taint."""
+        """Return whether no node has a PreferNoSchedule taint."""
         return all(taint.hard for taints in snapshot.nodes.taints.values for taint in taints)
 
     def by_itself(self, decision: Decision) -> Floats | None:
-        """What one taint takes from a node's score, whatever the others have; None where some have two."""
+        """Return the node-independent penalty, or None if a node has several untolerated soft taints."""
         raw = self.raw(decision)
         return None if raw.max(initial=0.0) > 1 else -self.highest * raw
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
-        """The most taints give 0, none 100."""
+        """Map the highest taint count to 0, and no taints to 100."""
         return scaled_to_100(raw, decision.feasible, lowest_best=True)
 
     def arguments(self) -> dict[str, Any]:
-        """Nothing: there is one way to compute it."""
+        """Return no settings."""
         return {}

@@ -1,7 +1,7 @@
-"""Which pod is tried next, and when one that found no node is tried again: kube-scheduler's queue.
+"""kube-scheduler's queue: which pod is tried next, and when an unschedulable pod is retried.
 
-PodQueue holds the pods and takes the time as an argument; events and hints say what may
-help whom. `k8slab.application.SchedulingQueue` is the same with a clock.
+PodQueue holds the pods and takes the time as an argument. Queueing hints decide which events may help which pods.
+`k8slab.application.SchedulingQueue` wraps it with a clock and a lock.
 """
 
 from k8slab.domain.scheduling.queueing.backoff import Backoff

@@ -1,4 +1,4 @@
-"""How long a pod waits before it is tried again."""
+"""The exponential backoff between a pod's scheduling attempts."""
 
 from __future__ import annotations
 
@@ -8,14 +8,28 @@ from typing import Final
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 
-# Pods whose back-off ends in the same window are ordered as those that are ready, and leave it together.
+# Pods whose backoff ends in the same window are ordered like active pods, and leave backoff together.
 WINDOW_NS: Final = SECOND_NS
 
 
 @dataclass(frozen=True)
 class Backoff:
-    """min(max, initial * 2^(n-1)) after the n-th failure; max_ns 0 turns it off.
+    """A backoff of min(max_ns, initial_ns * 2**(n - 1)) after the n-th failure.
 
+    Parameters
+    ----------
+    initial_ns : int, default 1 s
+        The backoff after the first failure, in nanoseconds.
+    max_ns : int, default 10 s
+        The maximum backoff in nanoseconds. 0 disables backoff.
+
+    Raises
+    ------
+    InputError
+        If `initial_ns` is not positive, or exceeds a nonzero `max_ns`.
+
+    Examples
+    --------
     >>> [Backoff().duration_ns(failures) / SECOND_NS for failures in (0, 1, 2, 3, 4, 5, 99)]
     [0.0, 1.0, 2.0, 4.0, 8.0, 10.0, 10.0]
     """
@@ -25,33 +39,33 @@ class Backoff:
 
     def __post_init__(self) -> None:
         if self.initial_ns <= 0:
-            raise InputError(f"a back-off begins with {self.initial_ns} ns, wanted more than 0")
+            raise InputError(f"Backoff: initial_ns is {self.initial_ns}; expected more than 0")
         if self.max_ns != 0 and self.max_ns < self.initial_ns:
-            raise InputError(f"a back-off of at most {self.max_ns} ns can't begin with {self.initial_ns} ns")
+            raise InputError(f"Backoff: max_ns is {self.max_ns}; expected 0 or at least initial_ns ({self.initial_ns})")
 
     def duration_ns(self, failures: int) -> int:
-        """How long a pod waits that failed so often."""
+        """Return the backoff after this many failures."""
         if failures == 0:
             return 0
-        # Shifting the limit down, not the start up: failures know no bound.
+        # Shift the maximum down instead of the initial value up, because the number of failures is unbounded.
         if self.initial_ns > self.max_ns >> (failures - 1):
             return self.max_ns
         return self.initial_ns << (failures - 1)
 
     def expiry_ns(self, since_ns: int, failures: int) -> int | None:
-        """The window in which the wait ends, by its first instant; None where there is no wait."""
+        """Return the start of the window in which the backoff ends, or None if there is no backoff."""
         if failures == 0 or self.max_ns == 0:
             return None
         return aligned(since_ns + self.duration_ns(failures))
 
 
 def aligned(at_ns: int) -> int:
-    """The whole second that an instant lies in."""
+    """Round a time down to the start of its one-second window."""
     return at_ns - at_ns % WINDOW_NS
 
 
 def waits(expiry_ns: int | None, now_ns: int) -> bool:
-    """Whether a pod is still backing off; throughout the second in which its wait ends it is.
+    """Return whether a pod is still in backoff, which lasts until the end of its expiry window.
 
     >>> [waits(3 * SECOND_NS, now) for now in (3 * SECOND_NS, 4 * SECOND_NS - 1, 4 * SECOND_NS)]
     [True, True, False]

@@ -1,4 +1,4 @@
-"""What the queue knows of pods and nodes, and what may happen to them, as values."""
+"""The queue's immutable views of pods and nodes, and the cluster events that it reacts to."""
 
 from __future__ import annotations
 
@@ -15,14 +15,40 @@ Amounts = Mapping[str, int]
 
 @dataclass(frozen=True)
 class PodInfo:
-    """A pod, waiting or bound.
+    """A pending or bound pod.
 
-    uid       : tells it from others of its name over time; "" where the name does
-    requests  : by resource, in the resource's unit; what is missing is 0
-    node      : where it is bound, "" while it waits
-    nominated : the node it was promised, "" for none
-    row       : its row in the state, for whoever keeps pods in columns; -1 for none
+    Parameters
+    ----------
+    name : str
+        The pod's name.
+    namespace : str, default "default"
+        The pod's namespace.
+    uid : str, default ""
+        Distinguishes successive pods with the same name. It may be empty if names are unique.
+    priority : int, default 0
+        The priority, an int32.
+    labels : mapping of str to str, optional
+        The labels. By default none.
+    tolerations : tuple of Toleration, default ()
+        The tolerations.
+    requests : mapping of str to int, optional
+        The requests, in each resource's unit. A missing resource means 0.
+    spec : PodSpec, optional
+        The placement constraints and preferences. By default none.
+    node : str, default ""
+        The node to which the pod is bound; "" while it is pending.
+    nominated : str, default ""
+        The nominated node, if any.
+    row : int, default -1
+        The pod's row in the cluster state, if it has one.
 
+    Attributes
+    ----------
+    key : str
+        The pod's identity in the queue: its uid, or else "namespace/name".
+
+    Examples
+    --------
     >>> PodInfo("web-0", "shop").key
     'shop/web-0'
     """
@@ -42,7 +68,7 @@ class PodInfo:
 
     def __post_init__(self) -> None:
         if not -(2**31) <= self.priority < 2**31:
-            raise InputError(f"pod {self.namespace}/{self.name}: priority is {self.priority}, wanted an int32")
+            raise InputError(f"pod {self.namespace}/{self.name}: priority is {self.priority}; expected an int32")
         object.__setattr__(self, "key", self.uid or f"{self.namespace}/{self.name}")
 
 
@@ -50,7 +76,18 @@ class PodInfo:
 class NodeInfo:
     """A node.
 
-    allocatable : by resource, in the resource's unit, "pods" among them; what is missing is 0
+    Parameters
+    ----------
+    name : str
+        The node's name.
+    labels : mapping of str to str, optional
+        The labels. By default none.
+    taints : tuple of Taint, default ()
+        The taints.
+    unschedulable : bool, default False
+        Whether the node is cordoned.
+    allocatable : mapping of str to int, optional
+        The allocatable amounts, including "pods", in each resource's unit. A missing resource means 0.
     """
 
     name: str
@@ -61,7 +98,7 @@ class NodeInfo:
 
 
 def pod_info(pods: PodColumns, pod: int, node: str = "", nominated: str = "") -> PodInfo:
-    """One pod of the columns; its row is the run's, not that of these columns."""
+    """Convert one pod of the columns. Its `row` is `pods.rows[pod]`, not its index in the columns."""
     requests = dict(zip(pods.schema.names, pods.requests[pod].tolist(), strict=True))
     return PodInfo(
         name=pods.names[pod],
@@ -78,7 +115,7 @@ def pod_info(pods: PodColumns, pod: int, node: str = "", nominated: str = "") ->
 
 
 def node_info(nodes: NodeColumns, node_row: int) -> NodeInfo:
-    """One node of the columns; one that isn't ready counts as cordoned."""
+    """Convert one node of the columns. A node that is not ready counts as cordoned."""
     labels = {key: column[node_row] for key, column in nodes.labels.items()}
     return NodeInfo(
         name=nodes.names[node_row],
@@ -94,14 +131,14 @@ def node_info(nodes: NodeColumns, node_row: int) -> NodeInfo:
 
 @dataclass(frozen=True)
 class NodeAdded:
-    """A node came."""
+    """A node was added."""
 
     node: NodeInfo
 
 
 @dataclass(frozen=True)
 class NodeUpdated:
-    """A node changed. Heartbeats and what else no filter looks at make no event."""
+    """A node changed. Heartbeats and other fields that no filter reads cause no event."""
 
     before: NodeInfo
     after: NodeInfo
@@ -109,21 +146,21 @@ class NodeUpdated:
 
 @dataclass(frozen=True)
 class NodeDeleted:
-    """A node went."""
+    """A node was deleted."""
 
     node: NodeInfo
 
 
 @dataclass(frozen=True)
 class PodAdded:
-    """A pod was bound, here or by another scheduler."""
+    """A pod was bound, by this scheduler or another."""
 
     pod: PodInfo
 
 
 @dataclass(frozen=True)
 class PodUpdated:
-    """A bound pod changed; SchedulingQueue.update() makes it of one that waits."""
+    """A bound pod changed. SchedulingQueue.update() also creates this event for a pending pod."""
 
     before: PodInfo
     after: PodInfo
@@ -131,14 +168,14 @@ class PodUpdated:
 
 @dataclass(frozen=True)
 class PodDeleted:
-    """A bound pod went, or one that held a node by nomination alone, or a binding failed."""
+    """A bound or nominated pod was deleted, or a binding failed."""
 
     pod: PodInfo
 
 
 @dataclass(frozen=True)
 class Forced:
-    """No object changed: pods are moved whatever refused them. key : the only pod meant, None for all."""
+    """A retry regardless of hints, without any changed object. `key` selects one pod; None selects all."""
 
     key: str | None = None
 
@@ -146,7 +183,7 @@ class Forced:
 Event = NodeAdded | NodeUpdated | NodeDeleted | PodAdded | PodUpdated | PodDeleted | Forced
 Kinds = frozenset[str]
 
-# What plug-ins register for: Kubernetes' resource and action, most specific first.
+# The event kinds that plugins register for: Kubernetes resource and action, most specific first.
 NODE_ADD: Final = "Node/Add"
 NODE_DELETE: Final = "Node/Delete"
 NODE_ALLOCATABLE: Final = "Node/UpdateNodeAllocatable"
@@ -163,7 +200,7 @@ FORCED: Final = "*"
 
 
 def kinds_of(event: Event) -> Kinds:
-    """The kinds of event that it is; none where nothing changed that a plug-in could register for.
+    """Return the kinds of an event; empty if nothing changed that a plugin can register for.
 
     >>> small, large = NodeInfo("n", allocatable={"cpu": 1}), NodeInfo("n", allocatable={"cpu": 2})
     >>> sorted(kinds_of(NodeUpdated(small, large)))
@@ -186,7 +223,7 @@ def _node_changes(before: NodeInfo, after: NodeInfo) -> Kinds:
     changes = {
         NODE_ALLOCATABLE: before.allocatable != after.allocatable,
         NODE_LABEL: before.labels != after.labels,
-        # Uncordoning counts as a change of taints, cordoning as nothing.
+        # Uncordoning counts as a taint change. Cordoning is not an event.
         NODE_TAINT: before.taints != after.taints or (before.unschedulable and not after.unschedulable),
     }
     return frozenset(kind for kind, changed in changes.items() if changed)
@@ -197,7 +234,7 @@ def _pod_changes(before: PodInfo, after: PodInfo) -> Kinds:
         POD_LABEL: before.labels != after.labels,
         POD_SCALE_DOWN: any(after.requests.get(name, 0) < amount for name, amount in before.requests.items()),
         POD_GATES_ELIMINATED: bool(before.spec.gates) and not after.spec.gates,
-        # By number, as kube-scheduler does: the API server lets one be added, none be changed.
+        # Compare counts, as kube-scheduler does: the API server allows adding tolerations, but not changing them.
         POD_TOLERATION: len(before.tolerations) != len(after.tolerations),
     }
     found = frozenset(kind for kind, changed in changes.items() if changed)

@@ -1,9 +1,8 @@
-"""Queueing hints: could this event let this pod through the plug-in that refused it?
+"""Queueing hints: whether an event could make a pod pass the plugin that rejected it.
 
-Each plug-in registers for kinds of events, with a function that looks at the objects. All
-of it is as in kube-scheduler v1.34, what it misses included: a pod refused by an existing
-pod's anti-affinity isn't woken when that pod goes, nor one whose own labels changed; it
-then waits for another event or for five minutes to pass.
+Each plugin registers for kinds of events, with a function that inspects the changed objects. The hints match
+kube-scheduler v1.34, including its gaps. For example, a pod rejected by an existing pod's anti-affinity is not requeued
+when that pod is deleted, or when its own labels change. It waits for another event or for the five-minute timeout.
 """
 
 from __future__ import annotations
@@ -47,20 +46,20 @@ HintFunction = Callable[[Event, PodInfo], bool]
 
 @dataclass(frozen=True)
 class Registration:
-    """Kinds of events that may help a pod which a plug-in refused; `helps` looks closer."""
+    """The kinds of events that may help a pod rejected by a plugin. `helps` checks a specific event."""
 
     kinds: Kinds
     helps: HintFunction
 
 
-# By plug-in. One that is not in it is registered for every event, and every event may help.
+# Registrations by plugin. For a plugin without an entry, every event may help.
 Hints = Mapping[str, tuple[Registration, ...]]
 
 
 def hint(plugin: str, event: Event, pod: PodInfo, hints: Hints | None = None) -> bool:
-    """Whether the event could let the pod through this plug-in, which refused it.
+    """Return whether an event could make a pod pass the plugin that rejected it.
 
-    hints : what plug-ins registered for; None for kube-scheduler's own
+    `hints` defaults to those of kube-scheduler's in-tree plugins.
 
     >>> hint("NodeName", NodeAdded(NodeInfo("n")), PodInfo("p"))
     True
@@ -69,7 +68,7 @@ def hint(plugin: str, event: Event, pod: PodInfo, hints: Hints | None = None) ->
 
 
 def helps(plugin: str, event: Event, kinds: Kinds, pod: PodInfo, hints: Hints) -> bool:
-    """`hint`, by an event whose kinds are known."""
+    """Like `hint`, for an event whose kinds are already computed."""
     if isinstance(event, Forced):
         return event.key in (None, pod.key)
     if plugin not in hints:
@@ -78,7 +77,7 @@ def helps(plugin: str, event: Event, kinds: Kinds, pod: PodInfo, hints: Hints) -
 
 
 def registered(plugin: str, kinds: Kinds, hints: Hints) -> bool:
-    """Whether the plug-in wants to hear of events of these kinds at all."""
+    """Return whether a plugin is registered for any of these event kinds."""
     return plugin not in hints or any(not kinds.isdisjoint(one.kinds) for one in hints[plugin])
 
 
@@ -86,10 +85,10 @@ def in_tree_hints(
     added_required: NodeTerms | None = None,
     default_spread: Callable[[PodInfo], tuple[SpreadConstraint, ...]] = lambda pod: (),
 ) -> dict[str, tuple[Registration, ...]]:
-    """What kube-scheduler's plug-ins register for, with QueueingHints on.
+    """Return the registrations of kube-scheduler's plugins, with QueueingHints enabled.
 
-    added_required : NodeAffinity's addedAffinity
-    default_spread : the hard constraints of a pod that names none; there are none under System defaulting
+    added_required : the required terms of NodeAffinity's addedAffinity
+    default_spread : returns the hard constraints of a pod that specifies none; System defaulting has none
     """
 
     def affinity(event: Event, pod: PodInfo) -> bool:
@@ -113,8 +112,8 @@ def in_tree_hints(
             _on(spread, NODE_ADD, NODE_DELETE, NODE_LABEL, NODE_TAINT, POD_ADD, POD_LABEL, POD_TOLERATION, POD_DELETE),
         ),
         "InterPodAffinity": (_on(_pod_affinity, NODE_ADD, NODE_LABEL, POD_ADD, POD_LABEL, POD_DELETE),),
-        # It holds the preemptor back until its victims' deletions are sent. That is a matter of
-        # hearing of deletions; the plug-in that refused the pod says which of them helps.
+        # This plugin gates a preemptor until its victims' deletions are sent, so it must be registered for deletions.
+        # The plugin that rejected the pod decides which deletions help.
         "DefaultPreemption": (_on(_never, POD_DELETE),),
     }  # fmt: skip
 
@@ -131,7 +130,7 @@ def _never(event: Event, pod: PodInfo) -> bool:
     return False
 
 
-# -- one node, or the pod itself -----------------------------------------------------
+# -- changes of one node, or of the pod itself ---------------------------------------
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 
@@ -172,8 +171,8 @@ def _node_affinity(event: Event, pod: PodInfo, added: NodeTerms | None) -> bool:
         case NodeAdded(node):
             return _terms_match(added, node) and _wanted(pod, node)
         case NodeUpdated(before, after):
-            # The profile's own terms are asked of the new node alone: v1.34 sleeps through
-            # a change that brings a node into those only.
+            # The profile's terms are checked only against the new node, so v1.34 misses a change that makes a node
+            # match just those terms.
             return _terms_match(added, after) and _wanted(pod, after) and not _wanted(pod, before)
     return False
 
@@ -190,7 +189,7 @@ def _terms_match(terms: NodeTerms | None, node: NodeInfo) -> bool:
 def _term_matches(term: NodeTerm, node: NodeInfo) -> bool:
     if not term.expressions and not term.fields:
         return False
-    # A field is the name alone, by In or NotIn of one value; anything else matches nothing.
+    # The only supported field is the name, with In or NotIn and one value. Anything else matches no node.
     return all(node_value_matches(rule, node.labels.get(rule.key)) for rule in term.expressions) and all(
         rule.key == "metadata.name"
         and rule.operator in ("In", "NotIn")
@@ -200,7 +199,7 @@ def _term_matches(term: NodeTerm, node: NodeInfo) -> bool:
     )
 
 
-# -- room ------------------------------------------------------------------------
+# -- capacity and ports ----------------------------------------------------------
 
 
 def _node_has_room(event: Event, pod: PodInfo) -> bool:
@@ -215,7 +214,7 @@ def _node_has_room(event: Event, pod: PodInfo) -> bool:
 
 
 def _fits_empty(pod: PodInfo, node: NodeInfo) -> bool:
-    # An event brings the node without its pods, so room is judged as if none ran there.
+    # The event carries the node without its pods, so the check assumes an empty node.
     enough = all(amount <= node.allocatable.get(name, 0) for name, amount in _wants(pod).items())
     return enough and node.allocatable.get(PODS, 0) >= 1
 
@@ -321,7 +320,7 @@ def _matches_all(terms: tuple[PodTerm, ...], other: PodInfo) -> bool:
 
 
 def _pod_term_matches(term: PodTerm, other: PodInfo) -> bool:
-    # A namespace selector is tried against no labels at all here, in v1.34.
+    # In v1.34, the namespace selector is evaluated against an empty label set here.
     among = other.namespace in term.namespaces or selects(term.among, {})
     return among and selects(term.selector, other.labels)
 

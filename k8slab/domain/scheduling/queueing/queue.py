@@ -1,4 +1,4 @@
-"""The pods that wait, each in one of five places, and the moves between them.
+"""The sub-queues of pending pods, and the transitions between them.
 
 add ──> active <──────────────── flush ─── backoff, error
           │ pop                              ▲    ▲
@@ -36,25 +36,38 @@ from k8slab.errors import InputError, StateConflict
 Place = Literal["active", "backoff", "error", "unschedulable", "gated", "in flight", "gone"]
 LEFTOVER_EVERY_NS: Final = 30 * SECOND_NS
 LEFTOVER_AFTER_NS: Final = 300 * SECOND_NS
-# Turns are one integer: the priority, an int32, above the sequence. Room for 2**48 comings of pods.
+# A sort key is one integer: the int32 priority above a 48-bit sequence number.
 _SEQUENCE_BITS: Final = 48
 _TURN_BITS: Final = _SEQUENCE_BITS + 33
 
-# What an event means for a pod: nothing, another try once its back-off ends, another try at once.
+# The effect of an event on a pod: none, a retry after its backoff, or an immediate retry.
 Strategy = Literal["skip", "after backoff", "at once"]
 
 
 @dataclass(frozen=True)
 class QueuedPodInfo:
-    """A pod of the queue, as it stands.
+    """The status of a pod in the queue.
 
-    queue       : active, backoff, error, unschedulable, gated or in flight
-    since_ns    : when it was added, or came back
-    attempts    : how often it was popped
-    unschedulable, errors : refusals so far; errors in a row since the last refusal
-    rejected_by : the plug-ins that refused it last, sorted
-    pending     : those of them that wait for something and then skip the back-off
-    next_try_ns : when it is tried at the latest if no event helps; -1 if only an event can
+    Parameters
+    ----------
+    pod : PodInfo
+        The pod.
+    queue : {"active", "backoff", "error", "unschedulable", "gated", "in flight"}
+        The pod's sub-queue.
+    since_ns : int
+        The time at which it was added or last requeued, in nanoseconds.
+    attempts : int
+        The number of times that it was popped.
+    unschedulable : int
+        The number of attempts in which plugins rejected it.
+    errors : int
+        The number of consecutive errors since the last rejection.
+    rejected_by : tuple of str
+        The plugins that rejected it in the last attempt, sorted.
+    pending : tuple of str
+        Those of these plugins that returned Pending, whose hints skip the backoff.
+    next_try_ns : int
+        The time of its next attempt if no event helps it, in nanoseconds; -1 if only an event can.
     """
 
     pod: PodInfo
@@ -69,7 +82,7 @@ class QueuedPodInfo:
 
 
 class _Entry:
-    """A pod and what the queue remembers of it."""
+    """A pod and its queue bookkeeping."""
 
     __slots__ = (
         "attempts", "errors", "expiry_ns", "first_event", "order", "pending", "place", "pod", "rejected_by",
@@ -92,17 +105,17 @@ class _Entry:
 
     @property
     def turn(self) -> int:
-        """Higher priority first, then who waits longer, then who came first.
+        """The sort key: higher priority first, then longer time in the queue, then earlier insertion.
 
-        The sequence is given with the time, which never goes back, so it says both of the latter.
+        Time never decreases, so the sequence number alone gives the last two criteria.
         """
         return (-self.pod.priority << _SEQUENCE_BITS) + self.sequence
 
 
 class _Heap:
-    """Entries by an integer, lowest first, any of which can be taken out: its integer then stays until it surfaces.
+    """A min-heap of entries with integer keys and lazy deletion.
 
-    Integers, because a heap of a million tuples is twice as slow, and Python's garbage collector walks through them.
+    The keys are integers because a heap of a million tuples is twice as slow, and the garbage collector traverses them.
     """
 
     def __init__(self) -> None:
@@ -113,7 +126,7 @@ class _Heap:
         return len(self._entries)
 
     def push(self, order: int, entry: _Entry) -> None:
-        """Add an entry that isn't in; no other has this order."""
+        """Add an entry that is not in the heap. Its key must be unique."""
         entry.order = order
         self._entries[order] = entry
         heapq.heappush(self._heap, order)
@@ -121,11 +134,11 @@ class _Heap:
             self._heap = sorted(self._entries)
 
     def discard(self, entry: _Entry) -> None:
-        """Take out an entry that is in."""
+        """Remove an entry that is in the heap."""
         del self._entries[entry.order]
 
     def head(self) -> _Entry | None:
-        """The first entry, None if there is none."""
+        """Return the first entry, or None if the heap is empty."""
         heap, entries = self._heap, self._entries
         while heap:
             entry = entries.get(heap[0])
@@ -135,21 +148,29 @@ class _Heap:
         return None
 
     def entries(self) -> Iterator[_Entry]:
-        """All of them, in order."""
+        """Iterate over the entries in order."""
         return (self._entries[order] for order in sorted(self._entries))
 
 
 class PodQueue:
-    """kube-scheduler v1.34's scheduling queue with its default features, as a function of its calls.
+    """The scheduling queue of kube-scheduler v1.34 with default feature gates, as a pure state machine.
 
-    backoff      : how long refused pods wait
-    hints        : what plug-ins registered for
-    start_ns     : when it began; every 30 s from then on it looks for pods that wait too long
-    leftover_ns  : how long that is
+    Every method that moves pods takes the current time, which must never decrease, and first applies the transitions
+    that are due. The class is not thread-safe.
 
-    Every verb takes the time, which never goes back; what was due by then has happened
-    before the verb does anything. Not safe to call from several threads.
+    Parameters
+    ----------
+    backoff : Backoff, optional
+        The backoff of failed pods. By default 1 s, doubling up to 10 s.
+    hints : mapping of str to tuple of Registration, optional
+        The queueing hints of each plugin. By default those registered with `heed`, or else kube-scheduler's.
+    start_ns : int, default 0
+        The start time. Every 30 s from then on, the queue checks for unschedulable pods that have timed out.
+    leftover_ns : int, default 5 minutes
+        That timeout, in nanoseconds.
 
+    Examples
+    --------
     >>> queue = PodQueue()
     >>> queue.add(PodInfo("low"), now_ns=0); queue.add(PodInfo("high", priority=5), now_ns=0)
     >>> high = queue.pop(now_ns=0); high.name
@@ -166,55 +187,55 @@ class PodQueue:
         leftover_ns: int = LEFTOVER_AFTER_NS,
     ) -> None:
         if leftover_ns < 0:
-            raise InputError(f"pods are to wait at most {leftover_ns} ns for an event, wanted 0 or more")
+            raise InputError(f"leftover_ns is {leftover_ns}; expected 0 or more")
         self._backoff = backoff or Backoff()
         self._given_hints = hints
         self._hints = IN_TREE if hints is None else hints
         self._start_ns = start_ns
         self._leftover_ns = leftover_ns
         self._next_leftover_ns = start_ns
-        # Nothing is due before; it may turn out that nothing is then, either.
+        # A lower bound on the time of the next due transition.
         self._due_ns = start_ns
         self._entries: dict[str, _Entry] = {}
         self._active, self._waiting, self._erred, self._pool = _Heap(), _Heap(), _Heap(), _Heap()
         self._heaps: dict[Place, _Heap] = {
             "active": self._active, "backoff": self._waiting, "error": self._erred, "unschedulable": self._pool,
         }  # fmt: skip
-        # What pods of the pool wait for, by the plug-in that refused them; and the gate of those that have one.
+        # Unschedulable and gated pods by rejecting plugin, and the gating plugin of each gated pod.
         self._rejected: dict[str, dict[str, _Entry]] = {}
         self._gated: dict[str, str] = {}
         self._held: set[str] = set()
-        # Ordered by when they were popped; a plain dict forgets its first ones only in linear time.
+        # In pop order. Finding the first item of a plain dict takes linear time after many deletions.
         self._in_flight: OrderedDict[str, _Entry] = OrderedDict()
         self._events: list[tuple[Event, Kinds]] = []
         self._first_event = 0
         self._sequence = 0
 
-    # -- verbs ---------------------------------------------------------------------
+    # -- operations ----------------------------------------------------------------
 
     def heed(self, hints: Hints) -> None:
-        """What plug-ins registered for, unless the queue was made with hints; before any pod comes."""
+        """Register queueing hints, unless the queue was created with hints. Call this before adding pods."""
         if self._given_hints is None:
             self._hints = hints
 
     def add(self, pod: PodInfo, now_ns: int) -> None:
-        """A new pod. StateConflict if the queue has one of its key."""
+        """Add a new pod. Raises StateConflict if the queue already has its key."""
         self.flush(now_ns)
         known = self._entries.get(pod.key)
         if known is not None and known.place == "gone":
-            why = "it was deleted in flight and hasn't come back; pods that share a name need different uids"
+            why = "it was deleted in flight and is not requeued yet; pods that share a name need different uids"
             raise StateConflict(f"cannot add pod {pod.key!r}: {why}")
         if known is not None:
-            raise StateConflict(f"cannot add pod {pod.key!r}: the queue has one of this key, {known.place}")
+            raise StateConflict(f"cannot add pod {pod.key!r}: the queue already has this key ({known.place})")
         entry = _Entry(pod)
         self._entries[pod.key] = entry
         self._stamp(entry, now_ns)
         self._to_active(entry)
 
     def pop(self, now_ns: int) -> PodInfo | None:
-        """The pod to be scheduled now, None if there is none. It is in flight until it is done or comes back.
+        """Return the next pod to schedule, or None. It is in flight until it is done or requeued.
 
-        With nobody active, the first that backs off goes before its time; not so pods that met an error.
+        If the active queue is empty, the first pod in backoff is popped early, unless its backoff follows an error.
         """
         self.flush(now_ns)
         entry = self._active.head() or self._waiting.head()
@@ -230,7 +251,7 @@ class PodQueue:
         return entry.pod
 
     def done(self, pod: PodInfo) -> None:
-        """A popped pod is bound, or never comes back."""
+        """Finish a popped pod that was bound or will not be requeued."""
         entry = self._land(pod, "finish")
         if self._entries.get(pod.key) is entry:
             del self._entries[pod.key]
@@ -238,29 +259,29 @@ class PodQueue:
     def requeue_unschedulable(
         self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = (), *, now_ns: int
     ) -> Place:
-        """A popped pod that plug-ins refused comes back; gives where it went, "gone" if it was deleted meanwhile.
+        """Requeue a rejected pod. Return its sub-queue, or "gone" if it was deleted in flight.
 
-        rejected_by : every plug-in that refused some node, or the cycle
-        pending     : those that wait for something; once a hint of theirs says so the pod skips its back-off
+        rejected_by : every plugin that rejected a node or the pod
+        pending     : the plugins that returned Pending; if one of their hints matches, the pod skips its backoff
 
-        Events that came while it was in flight are looked at now.
+        The events that occurred while the pod was in flight are evaluated here.
         """
         refused, waited = _names(rejected_by, "rejected_by"), _names(pending, "pending")
         if not refused and not waited:
-            raise InputError(f"pod {pod.key!r}: no plug-in refused it; requeue_error() is for what is no refusal")
+            raise InputError(f"pod {pod.key!r}: no rejecting plugin is named; use requeue_error() for other failures")
         self.flush(now_ns)
         return self._come_back(pod, refused, waited, now_ns)
 
     def requeue_error(self, pod: PodInfo, now_ns: int) -> Place:
-        """A popped pod comes back for no fault of its own: an API call failed, or its binding did.
+        """Requeue a pod after a failed API call or binding, or because there were no nodes.
 
-        It backs off, by errors in a row, whatever happened meanwhile. So does a pod for which there were no nodes.
+        Its backoff depends on the number of consecutive errors, not on the events that occurred while it was in flight.
         """
         self.flush(now_ns)
         return self._come_back(pod, frozenset(), frozenset(), now_ns)
 
     def update(self, pod: PodInfo, now_ns: int) -> Place:
-        """A pod that waits changed; gives where it is now. One that isn't known is added."""
+        """Replace a pending pod with its new version, and return its sub-queue. An unknown pod is added."""
         self.flush(now_ns)
         entry = self._entries.get(pod.key)
         if entry is None:
@@ -275,7 +296,7 @@ class PodQueue:
         return entry.place
 
     def delete(self, pod: PodInfo, now_ns: int) -> bool:
-        """Forget a pod that waits, False if there is none. In flight, it is forgotten when it comes back."""
+        """Remove a pod, and return False if it is unknown. A pod in flight is dropped when it is requeued."""
         self.flush(now_ns)
         entry = self._entries.get(pod.key)
         if entry is None or entry.place == "gone":
@@ -291,7 +312,7 @@ class PodQueue:
         return True
 
     def activate(self, pod: PodInfo, now_ns: int) -> bool:
-        """Try a pod now, whatever it waits for; False if it can't be moved. In flight, it is when it comes back."""
+        """Move a pod to the active queue, and return whether it moved. A pod in flight is retried on requeue."""
         self.flush(now_ns)
         entry = self._entries.get(pod.key)
         if entry is None:
@@ -311,15 +332,15 @@ class PodQueue:
         return entry.place == "active"
 
     def hold(self, pod: PodInfo) -> None:
-        """Its victims' deletions are being sent: the pod stays out of the queues until release()."""
+        """Gate a preemptor until `release`, while the deletions of its victims are being sent."""
         self._held.add(pod.key)
 
     def release(self, pod: PodInfo) -> None:
-        """They are sent: the next deletion that may help moves it. Where they failed activate() it."""
+        """End a `hold`. The next helpful deletion requeues the pod; call `activate` if the deletions failed."""
         self._held.discard(pod.key)
 
     def move_on(self, event: Event, now_ns: int) -> int:
-        """Something happened in the cluster; gives how many pods it moved."""
+        """Requeue the pods that a cluster event may help, and return how many moved."""
         _check(event)
         self.flush(now_ns)
         kinds = kinds_of(event)
@@ -330,7 +351,7 @@ class PodQueue:
         return moved
 
     def flush(self, now_ns: int) -> int:
-        """Let happen what is due; gives how many pods that moved. Every verb does so first."""
+        """Apply the transitions that are due, and return how many pods moved."""
         if now_ns < self._due_ns:
             return 0
         moved = 0
@@ -348,36 +369,36 @@ class PodQueue:
         return moved
 
     def next_flush_ns(self) -> int | None:
-        """When flush() has something to do next if nothing else happens, None if never."""
+        """Return the time of the next due transition, or None if there is none."""
         heads = (self._waiting.head(), self._erred.head(), self._pool.head())
         times = [self._next_try_ns(entry) for entry in heads if entry is not None]
         return min(times, default=None)
 
-    # -- what is in it -----------------------------------------------------------------
+    # -- inspection --------------------------------------------------------------------
 
     def __len__(self) -> int:
-        """How many pods wait: in any place but in flight."""
+        """Return the number of queued pods, excluding those in flight."""
         return len(self._entries) - len(self._in_flight)
 
     def counts(self) -> dict[Place, int]:
-        """How many pods are where."""
+        """Return the number of pods in each sub-queue."""
         flying = sum(entry.place == "in flight" for entry in self._in_flight.values())
         waiting: dict[Place, int] = {place: len(heap) for place, heap in self._heaps.items()}
         return {**waiting, "gated": len(self._gated), "in flight": flying}
 
     def get(self, pod: PodInfo) -> QueuedPodInfo | None:
-        """How a pod stands, None if the queue doesn't know it."""
+        """Return a pod's status, or None if the queue does not have it."""
         entry = self._entries.get(pod.key)
         return None if entry is None or entry.place == "gone" else self._told(entry)
 
     def pods(self) -> list[QueuedPodInfo]:
-        """How all of them stand: the active in the order they go, and so on; gated and in flight last."""
+        """Return the status of all pods, by sub-queue and in order: active first, gated and in flight last."""
         heaps = self._heaps.values()
         gated = sorted((self._entries[key] for key in self._gated), key=lambda entry: entry.sequence)
         flying = (entry for entry in self._in_flight.values() if entry.place == "in flight")
         return [self._told(entry) for group in (*(heap.entries() for heap in heaps), gated, flying) for entry in group]
 
-    # -- moves ---------------------------------------------------------------------------
+    # -- transitions ---------------------------------------------------------------------
 
     def _stamp(self, entry: _Entry, now_ns: int) -> None:
         self._sequence += 1
@@ -395,7 +416,7 @@ class PodQueue:
         entry.unschedulable += not is_error
         entry.rejected_by, entry.pending = rejected_by, pending
         self._stamp(entry, now_ns)
-        # Errors are counted apart, so that a long wait for room isn't held against the first of them.
+        # Errors are counted separately, so that many rejections do not lengthen the backoff of the first error.
         entry.expiry_ns = self._backoff.expiry_ns(now_ns, entry.errors or entry.unschedulable)
         strategies = {self._meaning(entry, event, kinds) for event, kinds in missed}
         strategy: Strategy = "skip"
@@ -411,9 +432,9 @@ class PodQueue:
         if entry is None:
             known = self._entries.get(pod.key)
             where = "not in the queue" if known is None else known.place
-            raise StateConflict(f"cannot {verb} pod {pod.key!r}: it is {where}, and only a popped pod is in flight")
-        # Events before the oldest pod in flight was popped are nobody's any more. Half of the list
-        # at a time, so that each is moved once.
+            raise StateConflict(f"cannot {verb} pod {pod.key!r}: it is {where}; expected a pod in flight")
+        # Events that precede the oldest pod in flight are obsolete. They are dropped once they make up half of the
+        # list, which keeps the amortized cost constant.
         first = next(iter(self._in_flight.values())).first_event if self._in_flight else None
         if first is None:
             self._events.clear()
@@ -445,7 +466,7 @@ class PodQueue:
         self._push_backoff(entry)
 
     def _push_backoff(self, entry: _Entry) -> None:
-        assert entry.expiry_ns is not None, f"{entry.pod.key} backs off without an end"
+        assert entry.expiry_ns is not None, f"{entry.pod.key} is in backoff without an expiry"
         self._heaps[entry.place].push((entry.expiry_ns // WINDOW_NS << _TURN_BITS) + entry.turn, entry)
         self._due_ns = min(self._due_ns, entry.expiry_ns + WINDOW_NS)
 
@@ -455,7 +476,7 @@ class PodQueue:
         self._index(entry)
 
     def _gate(self, entry: _Entry) -> bool:
-        """PreEnqueue: whether something holds the pod back, in which case it waits with its gate."""
+        """Run PreEnqueue: if a plugin gates the pod, mark it as gated and return True."""
         key = entry.pod.key
         gate = "SchedulingGates" if entry.pod.spec.gates else "DefaultPreemption" if key in self._held else ""
         if gate:
@@ -470,7 +491,7 @@ class PodQueue:
             self._rejected.setdefault(plugin, {})[entry.pod.key] = entry
 
     def _take_out(self, entry: _Entry) -> None:
-        """Out of wherever it waits."""
+        """Remove an entry from its sub-queue."""
         if entry.place in ("unschedulable", "gated"):
             for plugin in entry.rejected_by | entry.pending:
                 waiting = self._rejected[plugin]
@@ -484,13 +505,13 @@ class PodQueue:
     # -- events --------------------------------------------------------------------------
 
     def _concerned(self, event: Event, kinds: Kinds) -> list[_Entry]:
-        """Pods of the pool that were refused by a plug-in which registered for such an event."""
+        """Return the unschedulable and gated pods whose rejecting plugin is registered for this event."""
         found: dict[str, _Entry] = {}
         for plugin, entries in self._rejected.items():
             if registered(plugin, kinds, self._hints):
                 found.update(entries)
         if isinstance(event, PodDeleted) and not event.pod.node:
-            # A promise counts only for those that had to respect it.
+            # A cleared nomination helps only the pods that had to respect it.
             return [entry for entry in found.values() if entry.pod.priority <= event.pod.priority]
         return list(found.values())
 
@@ -508,7 +529,7 @@ class PodQueue:
         return moved
 
     def _meaning(self, entry: _Entry, event: Event, kinds: Kinds) -> Strategy:
-        # Activation and the five minutes move a pod after its back-off even past a plug-in that pends.
+        # Activation and the timeout respect the backoff, even for a plugin that returned Pending.
         pending = () if isinstance(event, Forced) else entry.pending
         if any(helps(plugin, event, kinds, entry.pod, self._hints) for plugin in pending):
             return "at once"
@@ -518,7 +539,7 @@ class PodQueue:
         return "skip"
 
     def _note_change(self, entry: _Entry, event: PodUpdated, now_ns: int) -> None:
-        """The pod itself changed: in flight it is told later, in a heap it may move, the pool it may leave."""
+        """Handle a pod's own update: record it if in flight, reorder its heap, or evaluate its hints."""
         if entry.place == "in flight":
             self._record(event)
         elif entry.place == "active":
@@ -552,12 +573,12 @@ class PodQueue:
 
     def _next_try_ns(self, entry: _Entry) -> int:
         if entry.place == "unschedulable":
-            # The first look that finds it waiting for longer.
+            # The first periodic flush after the timeout.
             past = entry.since_ns + self._leftover_ns - self._start_ns
             return self._start_ns + (past // LEFTOVER_EVERY_NS + 1) * LEFTOVER_EVERY_NS
         if entry.place == "active":
             return entry.since_ns
-        # A second is flushed once it is over.
+        # A backoff window is flushed when it ends.
         return -1 if entry.place in ("gated", "in flight") or entry.expiry_ns is None else entry.expiry_ns + WINDOW_NS
 
     def _told(self, entry: _Entry) -> QueuedPodInfo:
@@ -569,18 +590,18 @@ class PodQueue:
 
 def _names(plugins: Iterable[str], what: str) -> frozenset[str]:
     if isinstance(plugins, str):
-        raise InputError(f"{what} is the text {plugins!r}, wanted a collection of plug-ins' names")
+        raise InputError(f"{what} is the string {plugins!r}; expected a collection of plugin names")
     return frozenset(plugins)
 
 
 def _check(event: Event) -> None:
-    """Pods that wait come and go by other verbs, and are no event to the others."""
+    """Reject events about pending pods, which must use add(), update() or delete()."""
     match event:
         case PodAdded(pod) if not pod.node:
-            raise InputError(f"PodAdded of pod {pod.key!r}: it is on no node; add() takes pods that wait")
+            raise InputError(f"PodAdded of pod {pod.key!r}: it is not bound; use add() for pending pods")
         case PodUpdated(_, pod) if not pod.node:
-            raise InputError(f"PodUpdated of pod {pod.key!r}: it is on no node; update() takes pods that wait")
+            raise InputError(f"PodUpdated of pod {pod.key!r}: it is not bound; use update() for pending pods")
         case PodUpdated(before, pod) if before.key != pod.key:
-            raise InputError(f"PodUpdated of pod {before.key!r} gives another one, {pod.key!r}")
+            raise InputError(f"PodUpdated of pod {before.key!r} changes its key to {pod.key!r}")
         case PodDeleted(pod) if not pod.node and not pod.nominated:
-            raise InputError(f"PodDeleted of pod {pod.key!r}: it held no node; delete() takes pods that wait")
+            raise InputError(f"PodDeleted of pod {pod.key!r}: it had no node; use delete() for pending pods")
