@@ -1,23 +1,23 @@
-"""Labels that say whether a pod may be moved to another node, and a node go. In a cluster they are annotations."""
+"""Labels that control pod eviction and node removal. In a real cluster they are annotations or pod fields."""
 
 from __future__ import annotations
 
 from typing import Final
 
-# "false" keeps the pod's node from being emptied, "true" lets the pod go whatever else holds it.
+# "false" blocks the drain of the pod's node. "true" allows eviction even if another rule would block it.
 SAFE_TO_EVICT: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict"
-# "true": what the pod has on its node's disk would be lost.
+# "true": the pod has local storage, which an eviction would lose.
 LOCAL_STORAGE: Final = "k8slab.io/local-storage"
-# "true" on a node: cluster-autoscaler leaves it alone.
+# "true" on a node: cluster-autoscaler does not remove it.
 SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
-# "true" on a pod or a node: Karpenter leaves the node alone.
+# "true" on a pod or a node: Karpenter does not disrupt the node.
 DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
-# What a pod's eviction costs beside its priority, from -2147483647 to 2147483647.
+# Contributes to a pod's eviction cost, along with its priority. From -2147483647 to 2147483647.
 DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
-# "Guaranteed" on a pod of that quality of service; that of others follows from what they request.
+# "Guaranteed" for a pod of that QoS class. The class of other pods follows from their requests.
 QOS: Final = "k8slab.io/qos"
 GUARANTEED: Final = "Guaranteed"
 # A pod's spec.schedulerName, unless that is "default-scheduler".
 SCHEDULER_NAME: Final = "k8slab.io/scheduler-name"
-# What is told of pods in this way: one that has nothing else has no labels in its cluster.
+# Pod properties that are stored as labels. A pod with only these has no labels in the real cluster.
 TOLD_OF_PODS: Final = frozenset({SAFE_TO_EVICT, LOCAL_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS, SCHEDULER_NAME})

@@ -1,4 +1,4 @@
-"""What a node of a group is before there is one."""
+"""Node templates, which describe the nodes of a group before they exist."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from k8slab.domain.resources import ResourceSchema
 
 @dataclass(frozen=True, eq=False)
 class NodeTemplate:
-    """A node that could be.
+    """The description of a node that can be launched.
 
     allocatable : int64[R]
-    overhead    : int64[R]  what daemon sets will take of it at once
+    overhead    : int64[R]  requests of the DaemonSet pods that start on it
     """
 
     name: str
@@ -29,24 +29,24 @@ class NodeTemplate:
 
     @property
     def room(self) -> Ints:
-        """int64[R]: what it has for other pods."""
+        """int64[R]: the capacity that remains for pods other than DaemonSet pods."""
         return self.allocatable - self.overhead
 
 
 def named(template: NodeTemplate, name: str) -> NodeTemplate:
-    """The template as a node of its own."""
+    """Return a copy of the template with this node name and hostname."""
     return replace(template, name=name, labels={**template.labels, HOSTNAME: name})
 
 
 def columns_of(templates: Sequence[NodeTemplate], schema: ResourceSchema) -> NodeColumns:
-    """Columns of one empty node a template."""
+    """Return node columns with one empty node per template."""
     return with_templates(_no_nodes(schema), templates)
 
 
 def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> NodeColumns:
-    """The columns with a node for each of these after the others; daemon sets' pods count as usage.
+    """Return the columns with one node appended per template. DaemonSet overhead counts as usage.
 
-    Each bears a name of its own, and as its host's unless the template says another.
+    Each node gets a unique name, which is also its hostname unless the template sets one.
     """
     count, more = len(nodes), len(templates)
     none: Ints = np.zeros((len(nodes.schema), 0), dtype=np.int64)

@@ -1,7 +1,11 @@
-"""cluster-autoscaler's snapshot of a cluster, kept from look to look: who is where, what is free, and trials on it.
+"""Incremental cluster snapshot for cluster-autoscaler, and scheduling simulations on it.
 
-N nodes, P pods, C classes of pods, R resources, for filters that look at one node at a time. Amounts are exact
-int64. Nodes are tried from the lowest row on, so that an answer is a function of the input.
+Each node's pods form a doubly linked list, so a binding or a deletion costs O(R). Each pod class has a search start:
+no schedulable node before it fits the class. Freeing capacity on a node lowers the starts in O(C * R), and first-fit
+searches resume from them. Simulations change the free capacity in place and restore it before they return.
+
+Shapes: N nodes, P pods, C pod classes, R resources. Only filters that depend on a single node are supported. Amounts
+are exact int64. Nodes are tried in row order, so results are deterministic.
 """
 
 from __future__ import annotations
@@ -13,18 +17,18 @@ import numpy as np
 from k8slab.kernels._numba.jit import borrowing_kernel, kernel
 from k8slab.kernels.arrays import Ints, Mask
 
-# A node's condition.
+# Node conditions. SCHEDULABLE means ready and not cordoned.
 ABSENT, OPEN, CORDONED, UNREADY = range(4)
-# What a pod is to a node that should go, as application.node_autoscaling.running_pods has it; other kinds hold it.
+# Drain statuses, as in application.node_autoscaling.running_pods. Larger values block the drain.
 MOVES, STAYS = 0, 1
 
 
 class Holders(NamedTuple):
-    """Each node's pods as a list, in the order in which they were bound; -1 for none.
+    """Each node's pods as a doubly linked list in binding order. -1 means none.
 
-    first, last    : int64[N]
-    before, after  : int64[P]
-    node           : int64[P]
+    first, last   : int64[N]  ends of each node's list
+    before, after : int64[P]  previous and next pod on the same node
+    node          : int64[P]  node of each pod
     """
 
     first: Ints
@@ -35,14 +39,15 @@ class Holders(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """What is free, and where it isn't worth looking.
+    """Free capacity, static feasibility and the search start of each pod class.
 
-    free    : int64[N, R]   negative where a node holds too much
-    is_open : bool[N]       takes pods
-    allowed : bool[C, >= N] may a class use a node
-    request : int64[C, R]
-    first   : int64[C]      no node before this one has room for the class
-    turn, charged : int64[N], bool[N]  -1 and False but within a trial
+    free     : int64[N, R]    negative if a node is overcommitted
+    is_open  : bool[N]        whether the node is schedulable
+    allowed  : bool[C, >= N]  whether the class passes the node's static filters
+    request  : int64[C, R]
+    first    : int64[C]       no node before this one fits the class
+    position : int64[N]       scratch, -1 outside a simulation
+    charged  : bool[N]        scratch, False outside a simulation
     """
 
     free: Ints
@@ -54,12 +59,12 @@ class Snapshot(NamedTuple):
     charged: Mask
 
 
-# -- keeping in step ---------------------------------------------------------------------
+# -- incremental updates -----------------------------------------------------------------
 
 
 @borrowing_kernel
 def charge(request, free, sign):
-    """A pod takes its room, or with -1 gives it back. request, free : int64[R]"""
+    """Subtract a request from free capacity, both int64[R], or add it back if `sign` is -1."""
     for r in range(free.shape[0]):
         free[r] -= sign * request[r]
 
@@ -91,8 +96,14 @@ def _come(pod, node, holders):
 
 @borrowing_kernel
 def move(verb, pods, nodes, bound, frees, request, holders, free):
-    """Pods came and went, in this order. verb, pods, nodes : [K]; bound : a code; frees : bool[V], of other verbs;
-    request : int64[P, R]; free : int64[N, R], kept in step, or int64[N, 0]"""
+    """Apply journal events, in order, to the pod lists and the free capacity.
+
+    event_type, pods, nodes : [K]  the events
+    bound   : code of the BOUND event type
+    frees   : bool[V]      other event types that take a pod off its node
+    request : int64[P, R]
+    free    : int64[N, R]  updated in place; pass int64[N, 0] to skip this
+    """
     for k in range(verb.shape[0]):
         pod = pods[k]
         if (verb[k] == bound or frees[verb[k]]) and holders.node[pod] >= 0:
@@ -105,7 +116,7 @@ def move(verb, pods, nodes, bound, frees, request, holders, free):
 
 @kernel
 def pods_on(nodes, holders, begins):
-    """int64[.]: these nodes' pods, one node after another. begins : int64[K + 1], filled: where those of each begin"""
+    """Return the pods of `nodes`, int64[n], grouped by node. Fills `offsets`, int64[K + 1]."""
     count = 0
     for k in range(nodes.shape[0]):
         begins[k] = count
@@ -126,9 +137,10 @@ def pods_on(nodes, holders, begins):
 
 @borrowing_kernel
 def count_held(nodes, holders, kind, leaving, counts):
-    """Fill `counts`, int64[2, K]: how many pods of each node would have to go, and how many are leaving already.
+    """Fill `counts`, int64[2, K], with each node's number of pods to evict and of terminating pods.
 
-    kind : int8[P]; leaving : int8[P], 0 for one that isn't
+    kind        : int8[P]  drain status
+    terminating : int8[P]  nonzero for a terminating pod
     """
     for k in range(nodes.shape[0]):
         counts[0, k] = counts[1, k] = 0
@@ -141,13 +153,13 @@ def count_held(nodes, holders, kind, leaving, counts):
 
 @kernel
 def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begins):
-    """int64[n]: the pods that these nodes would have to be rid of, one node after another; last those that will come.
+    """Return the pods to evict from `nodes`, int64[n], grouped by node. Reserved pods are last in each group.
 
-    kind, leaving   : see `count_held`
-    coming, come_to : int64[H]  pods, and the nodes that keep room for them
-    turn    : int64[>= N]   -1, as it is again afterwards
-    ordered : int64[K]      filled: the nodes, first those that have no such pods, lest others' be sent there
-    begins  : int64[K + 1]  filled: where the pods of each of `ordered` begin
+    kind, terminating             : see `count_held`
+    reserved_pods, reserved_nodes : int64[H]  pending pods, and the nodes that reserve capacity for them
+    position : int64[>= N]   scratch, -1 on entry and on return
+    ordered  : int64[K]      output: the nodes, empty ones first so that no pods are moved onto them
+    offsets  : int64[K + 1]  output: where the pods of each node in `ordered` start
     """
     counts, place, begins[0] = np.empty((2, nodes.shape[0]), dtype=np.int64), 0, 0
     count_held(nodes, holders, kind, leaving, counts)
@@ -160,7 +172,7 @@ def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begin
         for k in range(nodes.shape[0]):
             if min(counts[0, k], 1) == has_pods:
                 ordered[place], begins[place + 1] = nodes[k], begins[place] + counts[0, k]
-                # From here on, where its next pod is put.
+                # From here on, this is the output index of the node's next pod.
                 turn[nodes[k]] = begins[place]
                 place += 1
     found = np.empty(begins[place], dtype=np.int64)
@@ -182,7 +194,7 @@ def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begin
 
 @borrowing_kernel
 def has_room(request, free):
-    """Whether a pod has room; of what it doesn't ask for a node may be over-full."""
+    """Return whether a request fits. The node may be overcommitted on resources that are not requested."""
     room = True
     for r in range(request.shape[0]):
         room = room and (request[r] <= 0 or request[r] <= free[r])
@@ -191,11 +203,12 @@ def has_room(request, free):
 
 @borrowing_kernel
 def recount(nodes, alive, state, by_state, group, condition, counts):
-    """These nodes, some twice, may be in another condition.
+    """Update the conditions of `nodes`, which may contain duplicates, and the node counts.
 
-    alive : bool[N]; state : int8[N]; by_state : int8[.], the condition of a node that is there; group : int32[N]
-    condition : int8[>= N]      kept in step
-    counts    : int64[2, G + 1] kept in step: nodes that are there, and unready ones; last those of no group
+    alive, state, group : bool[N], int8[N], int32[N]
+    by_state  : int8[S]          condition of a live node, by state code
+    condition : int8[>= N]       updated in place
+    counts    : int64[2, G + 1]  live and unready nodes by group, updated in place; the last column is for no group
     """
     for k in range(nodes.shape[0]):
         node = nodes[k]
@@ -207,7 +220,7 @@ def recount(nodes, alive, state, by_state, group, condition, counts):
 
 @borrowing_kernel
 def look_again(nodes, condition, snapshot):
-    """These nodes may have more room than they had, or be in another condition. condition : int8[>= N]"""
+    """Update `is_open` and the search starts for nodes whose capacity or condition (int8[>= N]) changed."""
     for k in range(nodes.shape[0]):
         node = nodes[k]
         snapshot.is_open[node] = condition[node] == OPEN
@@ -223,12 +236,12 @@ def _put(node, free, snapshot):
         snapshot.free[node, r] = free[r]
 
 
-# -- trials --------------------------------------------------------------------------------
+# -- scheduling simulations ----------------------------------------------------------------
 
 
 @borrowing_kernel
 def _first_room(c, start, snapshot):
-    """The first node from `start` on with room for the class; the number of nodes if none has."""
+    """Return the first node from `start` on that fits class c, or the number of nodes if none does."""
     node, is_open, allowed, request = start, snapshot.is_open, snapshot.allowed[c], snapshot.request[c]
     while node < is_open.shape[0] and not (is_open[node] and allowed[node] and has_room(request, snapshot.free[node])):
         node += 1
@@ -244,19 +257,19 @@ def _know_first(pod_class, snapshot):
 
 @kernel
 def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
-    """Each pod in turn to the first node that has room for it, last to those that will come; all is then as it was.
+    """Simulate first-fit placement on existing nodes, then on upcoming nodes. Free capacity is restored.
 
     pod_class   : int32[n]
-    kept        : int64[2, H]   classes and nodes of pods that will come, and have their room already
-    coming      : int64[K]      the groups of nodes that are to come
-    on_template : bool[C, G]    may a class use a group's nodes
-    rooms       : int64[G, R]   of an empty one
-    chosen      : int64[n]      filled: each one's node; N + k for the k-th that will come, -1 for none
+    reserved    : int64[2, H]  classes and nodes of the pods that already have a reservation
+    upcoming    : int64[K]     group of each upcoming node
+    on_template : bool[C, G]   whether the class may use the group's nodes
+    available   : int64[G, R]  free capacity of an empty node of each group
+    chosen      : int64[n]     output: each pod's node, N + k for upcoming node k, or -1
     """
     _know_first(pod_class, snapshot)
     nodes, start, request = snapshot.is_open.shape[0], snapshot.first.copy(), snapshot.request
     new = np.empty((coming.shape[0], rooms.shape[1]), dtype=np.int64)
-    # One by one: for a slice numba also compiles the message that it would not fit, which takes 6 seconds.
+    # Copy by element: for a slice assignment numba also compiles the shape error message, which takes 6 s.
     for k in range(coming.shape[0]):
         for r in range(rooms.shape[1]):
             new[k, r] = rooms[coming[k], r]
@@ -264,7 +277,7 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
         charge(request[kept[0, i]], snapshot.free[kept[1, i]], 1)
     for i in range(pod_class.shape[0]):
         c = pod_class[i]
-        # Room only shrinks, so a class never has to look again at nodes that refused it.
+        # Free capacity only decreases, so a class never revisits a node that rejected it.
         if start[c] < nodes:
             start[c] = _first_room(c, start[c], snapshot)
         node = start[c]
@@ -287,8 +300,14 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
 
 
 class _Trial(NamedTuple):
-    """start : int64[C], where each class looks first; target : int64[n], of each pod; charged : int64[N], nodes that
-    were; had : int64[N, R], what was free there before; charges : int64[1], how many"""
+    """Scratch state and undo log of a drain simulation.
+
+    start         : int64[C]     search start of each class
+    target        : int64[n]     destination of each pod
+    charged       : int64[N]     nodes whose free capacity changed
+    saved_free    : int64[N, R]  their original free capacity
+    charged_count : int64[1]     number of such nodes
+    """
 
     start: Ints
     target: Ints
@@ -299,7 +318,7 @@ class _Trial(NamedTuple):
 
 @borrowing_kernel
 def _note(node, snapshot, trial):
-    """A node is about to be charged."""
+    """Save a node's free capacity in the undo log before its first change."""
     count = trial.charges[0]
     if not snapshot.charged[node]:
         snapshot.charged[node], trial.charged[count], trial.charges[0] = True, node, count + 1
@@ -309,11 +328,11 @@ def _note(node, snapshot, trial):
 
 @borrowing_kernel
 def _move_all(pod, following, pod_class, snapshot, trial):
-    """Move a node's pods elsewhere, from this one on; False, and all are put back, if one fits nowhere."""
+    """Move the pod list that starts at `pod` to other nodes. If a pod does not fit, undo and return False."""
     first = pod
     while pod >= 0:
         c = pod_class[pod]
-        # A class never has to look again at nodes that refused it.
+        # A class never revisits a node that rejected it.
         there = _first_room(c, trial.start[c], snapshot)
         trial.start[c] = trial.target[pod] = there
         if there == snapshot.is_open.shape[0]:
@@ -329,7 +348,7 @@ def _move_all(pod, following, pod_class, snapshot, trial):
 
 @borrowing_kernel
 def _are_let(pod, following, guards, allowed):
-    """Whether no budget of a node's pods, from this one on, is used up."""
+    """Return whether no pod in the list that starts at `pod` has an exhausted disruption budget."""
     let = True
     while let and pod >= 0:
         for b in range(allowed.shape[0]):
@@ -340,7 +359,7 @@ def _are_let(pod, following, guards, allowed):
 
 @kernel
 def _close(nodes, is_open):
-    """bool[n]: which of these nodes were open."""
+    """Mark nodes as unschedulable, and return which of them were schedulable, bool[n]."""
     was_open = np.empty(nodes.shape[0], dtype=np.bool_)
     for k in range(nodes.shape[0]):
         was_open[k], is_open[nodes[k]] = is_open[nodes[k]], False
@@ -355,19 +374,20 @@ def _set(nodes, values, is_open):
 
 @kernel
 def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, snapshot, goes):
-    """One node after another goes if all its pods fit elsewhere; what moved stays moved, and moves on if need be.
+    """Simulate draining nodes in order. A node is removable if all of its pods fit on other nodes.
 
-    All is as it was when this returns, but for `allowed`.
+    Moves accumulate: a pod that moved to a later candidate must move again when that candidate is drained. On return,
+    `allowed` has changed and the snapshot's capacity is restored.
 
-    nodes     : int64[K]
-    begins    : int64[K + 1]  where the pods of each begin
+    nodes     : int64[K]      candidates
+    offsets   : int64[K + 1]  where the pods of each candidate start
     pod_class : int32[n]
-    kinds     : int8[n]       0 for a pod that has to move, 1 for one that goes with its node, others hold theirs
-    shut      : int64[.]      nodes that take no pods, though they are open; none twice
-    kept      : int64[2, H]   classes and nodes of pods that will come, and have their room already
-    guards    : bool[B, n]    which pods each disruption budget protects
-    allowed   : int64[B]      how many it lets go; lowered by those of nodes that go, also below 0
-    goes      : bool[K]       filled
+    kinds     : int8[n]       MOVES (must be rescheduled), STAYS (deleted with its node), or a blocking status
+    excluded  : int64[X]      distinct nodes that accept no pods, even if they are schedulable
+    reserved  : int64[2, H]   classes and nodes of the pods that already have a reservation
+    protected : bool[B, n]    pods that each disruption budget covers
+    allowed   : int64[B]      allowed disruptions; decremented for removable nodes, possibly below 0
+    removable : bool[K]       output
     """
     count, pods, is_open = nodes.shape[0], pod_class.shape[0], snapshot.is_open
     _know_first(pod_class, snapshot)
@@ -384,14 +404,14 @@ def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, 
     head, last = np.full(count, -1, dtype=np.int64), np.full(count, -1, dtype=np.int64)
     following = np.full(pods, -1, dtype=np.int64)
     for k in range(count):
-        # What moves to one of these may have to move on.
+        # A pod that moves to a candidate may have to move again.
         snapshot.turn[nodes[k]], goes[k] = k, True
         for pod in range(begins[k], begins[k + 1]):
             goes[k] = goes[k] and kinds[pod] <= STAYS
             if kinds[pod] == MOVES:
                 _append(pod, k, head, last, following)
     for k in range(count):
-        # The node itself is no target.
+        # A pod cannot move to the node that is being drained.
         is_open[nodes[k]] = False
         goes[k] = goes[k] and _are_let(head[k], following, guards, allowed)
         goes[k] = goes[k] and _move_all(head[k], following, pod_class, snapshot, trial)
@@ -399,7 +419,7 @@ def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, 
         if not goes[k]:
             is_open[nodes[k]] = took[k]
             while pod >= 0:
-                # What was put back has its room again.
+                # The undone moves freed capacity, so restore the search start.
                 trial.start[pod_class[pod]] = before[pod_class[pod]]
                 pod = following[pod]
             continue

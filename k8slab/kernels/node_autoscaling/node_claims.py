@@ -1,6 +1,11 @@
-"""Pods tried on nodes that are there and on new ones whose type is still open: a simulated scheduling by Karpenter.
+"""Karpenter's scheduling simulation: place pods on existing nodes, upcoming nodes and new NodeClaims.
 
-Columns as in kernels.node_autoscaling.node_claims_columns. Amounts are exact int64.
+A NodeClaim keeps a mask of the launch options that can still hold all of its pods, and each pod narrows the mask at a
+cost of O(G * R). Each pod class has a search start before which no schedulable node fits it, so first-fit searches
+pass over each node at most once per class. Free capacity is changed in place and restored before a public kernel
+returns.
+
+The arrays are described in `node_claims_columns`. Amounts are exact int64.
 """
 
 from __future__ import annotations
@@ -9,23 +14,23 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
 
-# What becomes of a pod that finds no room: it goes on waiting, or all has failed. One that would move mustn't count on
-# nodes that aren't there yet either.
+# Why a pod needs a node. A PENDING pod may stay unplaced. A DRAINING pod (on a node that is being deleted) and a MOVING
+# pod (on a candidate) must be placed, and a MOVING pod must not rely on an upcoming node.
 PENDING, LEAVING, MOVING = range(3)
-# How a simulated scheduling fails; 0 or more is the number of new nodes.
+# Failure codes of a simulation. A result of 0 or more is the number of NodeClaims.
 STUCK, MANY, UPCOMING = -1, -2, -3
-# What comes of taking one node away.
+# Outcomes of single-node consolidation for one candidate.
 UNTRIED, DELETE, REPLACE, NO_ROOM, TOO_MANY, NOT_YET, TOO_DEAR = range(7)
-# Where a pod would go that wasn't tried.
+# The target of a pod that the simulation did not reach.
 NEVER_TRIED = -2
 
 
-# -- nodes that are there, or come -----------------------------------------------------
+# -- existing and upcoming nodes -------------------------------------------------------
 
 
 @inlined_kernel
 def has_room(c, node, pods, nodes):
-    """Whether a node takes a pod of class c; of what it doesn't ask for a node may be over-full."""
+    """Return whether a pod of class c fits. The node may be overcommitted on resources not requested."""
     row, room = nodes.row[node], nodes.is_open[node]
     for r in range(pods.request.shape[1]):
         room = room and (pods.request[c, r] <= 0 or pods.request[c, r] <= nodes.free[row, r])
@@ -42,7 +47,7 @@ def charge(c, node, pods, nodes, sign):
 
 @borrowing_kernel
 def _put_back(queue, length, pods, nodes, target):
-    """The nodes have their room again."""
+    """Release the capacity that the placed pods took on existing and upcoming nodes."""
     for i in range(length):
         if 0 <= target[queue[i]] < nodes.row.shape[0]:
             charge(pods.pod_class[queue[i]], target[queue[i]], pods, nodes, -1)
@@ -50,9 +55,11 @@ def _put_back(queue, length, pods, nodes, target):
 
 @borrowing_kernel
 def lower_starts(rows, place, request, free, start):
-    """These nodes may have room that they hadn't: classes that fit there begin there at the latest.
+    """Lower the search start of each class that fits on one of these changed nodes.
 
-    rows : int64[K]; place : int64[N], where each stands; request, free, start : as Pods and Nodes have them
+    rows     : int64[K]  nodes that may have gained free capacity
+    position : int64[N]  position of each node row in the search order
+    request, free, start : as in `Pods` and `Nodes`
     """
     for k in range(rows.shape[0]):
         for c in range(request.shape[0]):
@@ -65,7 +72,7 @@ def lower_starts(rows, place, request, free, start):
 
 @kernel
 def first_rooms(pods, nodes):
-    """Raise nodes.start to the first place with room for each of the pods' classes, or to `ready`."""
+    """Advance `nodes.start` to the first existing node that fits each pod's class, or to `nodes.ready`."""
     known = np.zeros(pods.request.shape[0], dtype=np.bool_)
     for i in range(pods.pod_class.shape[0]):
         c = pods.pod_class[i]
@@ -74,12 +81,12 @@ def first_rooms(pods, nodes):
         known[c] = True
 
 
-# -- new nodes -------------------------------------------------------------------------
+# -- NodeClaims ------------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _narrow(c, pods, options, left, used, claim, commit):
-    """Whether a claim has an option that could hold the pod too; if so and told to, drop all others and count it in."""
+    """Return whether any option of the claim also fits the pod. With `commit`, add it and drop the others."""
     found = False
     for g in range(options.room.shape[0]):
         if not left[claim, g]:
@@ -99,7 +106,7 @@ def _narrow(c, pods, options, left, used, claim, commit):
 
 @borrowing_kernel
 def _open(c, pods, options, remaining, left, used, claim):
-    """Fill a new claim's options from the first pool that has one within its limits; gives the pool, -1 for none."""
+    """Fill a new claim's options from the first pool that fits the pod within its limits. Return the pool or -1."""
     for k in range(remaining.shape[0]):
         found = False
         for g in range(options.room.shape[0]):
@@ -122,9 +129,11 @@ def _open(c, pods, options, remaining, left, used, claim):
 
 @borrowing_kernel
 def _to_claim(c, pods, options, remaining, left, used, count, order, claims, most):
-    """The claim that takes the pod, fewest pods first, or a new one; -1 for none, `most` if one more would be needed.
+    """Add the pod to the fitting claim with the fewest pods, or to a new claim, and return that claim.
 
-    order : int64[most]  claims by how many pods they have; those of equal numbers as they came to have them
+    Returns -1 if no option fits, and `max_claims` if a new claim would exceed that number.
+
+    order : int64[max_claims]  claims by pod count; ties are in the order in which they reached the count
     """
     for place in range(claims):
         claim = order[place]
@@ -136,14 +145,14 @@ def _to_claim(c, pods, options, remaining, left, used, count, order, claims, mos
                 place += 1
             order[place] = claim
             return claim
-    # The one after the last is scratch: whether it could be opened is found out by opening it.
+    # The row after the last claim is scratch, used to test whether a claim can be opened.
     opened = _open(c, pods, options, remaining, left, used, claims)
     if opened < 0:
         return -1
     if claims == most:
         return most
     count[claims] = 1
-    # One pod is as few as any has.
+    # No claim has fewer pods than a new one.
     place = claims
     while place > 0 and count[order[place - 1]] > 1:
         order[place] = order[place - 1]
@@ -152,12 +161,12 @@ def _to_claim(c, pods, options, remaining, left, used, count, order, claims, mos
     return claims
 
 
-# -- a simulated scheduling --------------------------------------------------------------
+# -- scheduling simulation ---------------------------------------------------------------
 
 
 @borrowing_kernel
 def _run(queue, length, strict, pods, nodes, options, start, remaining, most, target, left, used, count, order):
-    """A simulated scheduling of the queue's first `length` pods; see `schedule`. Gives claims, or how it failed."""
+    """Schedule the first `length` pods of the queue as in `schedule`, without restoring free capacity."""
     claims = 0
     for i in range(length):
         pod = queue[i]
@@ -185,15 +194,17 @@ def _run(queue, length, strict, pods, nodes, options, start, remaining, most, ta
 
 @kernel
 def schedule(queue, strict, pods, nodes, options, most, target, left, used, count):
-    """Each pod to the first node with room, else to the new node with fewest pods that can still be of a type that
-    holds them all, else to one more. Gives the number of new nodes, or STUCK, MANY, UPCOMING.
+    """Place each pod on the first node that fits, else on the emptiest claim that fits, else on a new claim.
 
-    queue     : int64[n]     pods by their turns
-    strict    : a pod without a place, or with one that it mustn't count on, ends it; else it is left out
-    most      : so many new nodes at the most
-    target    : int64[P]     -1 before; filled: a node, M + new node, or -1
-    left      : bool[most + 1, G]  filled: the options of each new node      used : int64[most + 1, R]  its requests
-    count     : int64[most + 1]    its pods
+    Returns the number of claims, or STUCK, MANY or UPCOMING.
+
+    queue         : int64[n]  pods in scheduling order
+    strict        : fail if a pod that must be placed has no acceptable node; otherwise skip that pod
+    max_claims    : maximum number of claims
+    target        : int64[P]                  -1 on entry; output: a node, M + claim, or -1
+    claim_options : bool[max_claims + 1, G]   output: remaining options of each claim
+    used          : int64[max_claims + 1, R]  output: total requests of each claim
+    count         : int64[max_claims + 1]     output: pod count of each claim
     """
     order = np.zeros(most + 1, dtype=np.int64)
     start, remaining = nodes.start.copy(), options.remaining.copy()
@@ -204,12 +215,12 @@ def schedule(queue, strict, pods, nodes, options, most, target, left, used, coun
     return claims
 
 
-# -- taking one node away ------------------------------------------------------------------
+# -- single-node consolidation -------------------------------------------------------------
 
 
 @borrowing_kernel
 def _in_turn(which, low, high, turn):
-    """Sort a few of them."""
+    """Sort pod_ids[low:high] by `sort_key`. The slices are short, so this is an insertion sort."""
     for i in range(low + 1, high):
         pod, at = which[i], i
         while at > low and turn[which[at - 1]] > turn[pod]:
@@ -220,7 +231,7 @@ def _in_turn(which, low, high, turn):
 
 @borrowing_kernel
 def _merge(first, second, low, high, turn, out):
-    """Both sorted lists as one; second[low:high] alone is taken of the second. Gives its length."""
+    """Merge the sorted lists `first` and second[low:high] into `out`, and return the merged length."""
     i, j, length = 0, low, 0
     while i < first.shape[0] or j < high:
         if j == high or (i < first.shape[0] and turn[first[i]] < turn[second[j]]):
@@ -235,12 +246,12 @@ def _merge(first, second, low, high, turn, out):
 
 @borrowing_kernel
 def _foresee(base, pods, nodes, target, until, taken):
-    """What pods that must be placed in any case leave to others, from where `_run` put them; their room is given back.
+    """Summarize the placement of the base pods by `_run`, and release their capacity.
 
-    until : int64[C]  -1 before; filled: so many of them may be placed, and a node that comes still has room for a class
-    taken : bool[M]   filled: nodes where one of them is
+    fits_until : int64[C]  -1 on entry; output: most base pods after which an upcoming node still fits the class
+    taken      : bool[M]   output: nodes that received a base pod
 
-    Gives how many were placed before it failed, or all.
+    Returns the number of base pods that were tried, which is all of them unless the simulation failed.
     """
     done = base.shape[0]
     while done > 0 and target[base[done - 1]] == NEVER_TRIED:
@@ -262,10 +273,10 @@ def _foresee(base, pods, nodes, target, until, taken):
 
 @borrowing_kernel
 def _at_a_glance(movers, low, high, base, done, failed, pods, nodes, start, until, taken, target):
-    """What comes of a closed node, if that can be told without placing `base` again; else UNTRIED.
+    """Return a candidate's outcome if it is known without placing `base` again, and UNTRIED otherwise.
 
-    Pods that move take room on nodes that are there alone. As long as nobody of `base` is on these, it is placed as it
-    is without them, and they find of nodes that come what it leaves.
+    Moving pods take capacity only on existing nodes. If no base pod uses those nodes, the base placement is unchanged,
+    and the moving pods see the capacity that it leaves on upcoming nodes.
     """
     answer, placed = failed, low
     for i in range(low, high):
@@ -276,7 +287,7 @@ def _at_a_glance(movers, low, high, base, done, failed, pods, nodes, start, unti
             before = 0
             while before < base.shape[0] and pods.turn[base[before]] < pods.turn[movers[i]]:
                 before += 1
-            # If it failed, then at the last that was tried.
+            # If the base placement failed, it failed at the last pod that was tried.
             if failed == UNTRIED or before < done:
                 answer = NOT_YET if before <= until[c] else UNTRIED
             break
@@ -298,7 +309,10 @@ def _why(failure):
 
 @borrowing_kernel
 def _find_tight(options, tight):
-    """tight : bool[K]  False before; filled: pools whose limits say more of one new node, or two, if an old one goes"""
+    """Mark in `tight`, bool[K], the pools whose limits may block one of two new nodes.
+
+    Only in these pools can the removal of a node change the result. `tight` is False on entry.
+    """
     for g in range(options.pool.shape[0]):
         for r in range(options.capacity.shape[1]):
             if options.remaining[options.pool[g], r] < 2 * options.capacity[g, r]:
@@ -307,7 +321,7 @@ def _find_tight(options, tight):
 
 @borrowing_kernel
 def _copy_rows(of, to):
-    """One by one: for a slice numba also compiles the message that it would not fit, which takes 5 seconds."""
+    """Copy by element: for a slice assignment numba also compiles the shape error message, which takes 5 s."""
     for i in range(of.shape[0]):
         for k in range(of.shape[1]):
             to[i, k] = of[i, k]
@@ -315,17 +329,18 @@ def _copy_rows(of, to):
 
 @kernel
 def first_move(begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, left):
-    """The first node, from candidate `begin` on, that could go: its pods elsewhere, on one new cheaper node if need be.
+    """Find the first candidate from `begin` on whose pods fit on other nodes and at most one cheaper claim.
 
-    Gives its number among the candidates, or their number if none could; see `schedule` for what isn't told here.
+    Returns its index, or the number of candidates if there is none. See `schedule` for the other arguments.
 
-    candidates : int64[N]      nodes that are there      price : float64[N]  of each
-    option     : int64[N]      what each is: without it its pool's limits leave so much more
-    head       : int64[N + 1]  movers[head[n] : head[n + 1]] are candidate n's pods; sorted here
-    base       : int64[B]      pods that must be placed in any case, by their turns
-    outcome    : int8[N]       filled from `begin` on: DELETE, REPLACE, or why not
-    target     : int64[P]      filled for the pods of the one that could go
-    left       : bool[2, G]    filled: the options of its new node, dearer ones as well
+    candidates    : int64[N]      existing nodes
+    price         : float64[N]    price of each candidate
+    option        : int64[N]      launch option of each candidate; its capacity is credited to the pool's limits
+    head          : int64[N + 1]  movers[head[n] : head[n + 1]] are the pods of candidate n; sorted in place
+    base          : int64[B]      pods that every simulation includes, in scheduling order
+    outcome       : int8[N]       output from `begin` on: DELETE, REPLACE, or the reason for keeping the node
+    target        : int64[P]      output for the pods of the returned candidate
+    claim_options : bool[2, G]    output: options of its replacement, including those that are too expensive
     """
     queue = np.empty(base.shape[0] + movers.shape[0], dtype=np.int64)
     used = np.zeros((2, options.room.shape[1]), dtype=np.int64)

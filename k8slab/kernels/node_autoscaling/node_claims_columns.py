@@ -1,4 +1,4 @@
-"""Columns of pods, nodes and options that a simulated scheduling by Karpenter works on, without anything compiled."""
+"""Array bundles for Karpenter's scheduling simulation. This module does not import numba."""
 
 from __future__ import annotations
 
@@ -11,11 +11,12 @@ from k8slab.kernels.arrays import Ints, Mask
 
 
 class Pods(NamedTuple):
-    """P pods of C classes.
+    """P pods in C classes.
 
-    duty      : int8[P]   PENDING, LEAVING or MOVING: what becomes of one that finds no room
-    pod_class : int32[P]  request : int64[C, R]
-    turn      : int64[P]  they are tried in this order, no two alike
+    role      : int8[P]      PENDING, DRAINING or MOVING, which determines whether the pod must be placed
+    pod_class : int32[P]
+    request   : int64[C, R]
+    sort_key  : int64[P]     distinct keys that define the scheduling order
     """
 
     duty: npt.NDArray[np.int8]
@@ -25,14 +26,16 @@ class Pods(NamedTuple):
 
 
 class Nodes(NamedTuple):
-    """M nodes in the order they are tried: first those that are there, from `ready` on those that come.
+    """M nodes in search order: existing nodes first, and upcoming nodes from index `ready` on.
 
-    row     : int64[M]          of `free`, and of those that are there also as on_node has them
-    coming  : int64[M - ready]  the options that the others are of
-    is_open : bool[M]
-    free    : int64[F, R]       charged while pods are tried, as it was when a kernel returns
-    on_node : bool[C, >= N]     may a class use it, as it is described      on_new : bool[C, G]  of the options
-    start   : int64[C]          up to `ready`: no open node before this place has room for the class
+    row      : int64[M]          row in `free`; for existing nodes also the column in `on_node`
+    ready    : int               number of existing nodes
+    upcoming : int64[M - ready]  launch option of each upcoming node
+    is_open  : bool[M]           whether the node is schedulable
+    free     : int64[F, R]       changed during a simulation, and restored before the kernel returns
+    on_node  : bool[C, >= N]     whether the class passes the static filters of an existing node
+    on_new   : bool[C, G]        the same for each launch option
+    start    : int64[C]          at most `ready`; no schedulable node before this position fits the class
     """
 
     row: Ints
@@ -46,12 +49,14 @@ class Nodes(NamedTuple):
 
 
 class Options(NamedTuple):
-    """G things that could be launched, an instance type of a node pool each; K pools in the order they are asked.
+    """G launch options, each an instance type in a node pool. The K pools are in order of precedence.
 
-    on_option : bool[C, G]    may a class use such a node, and can it be had now
-    room      : int64[G, R]   for pods of an empty one      capacity : int64[G, R]  what counts against limits
-    pool      : int64[G]      price : float64[G]
-    remaining : int64[K, R]   of the pools' limits
+    on_option : bool[C, G]   whether the class may use the option and the option can be launched now
+    available : int64[G, R]  free capacity of an empty node
+    capacity  : int64[G, R]  amount that counts against the pool's limits
+    pool      : int64[G]
+    price     : float64[G]   per hour
+    remaining : int64[K, R]  unused part of each pool's limits
     """
 
     on_option: Mask

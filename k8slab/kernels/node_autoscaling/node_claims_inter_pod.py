@@ -1,7 +1,9 @@
-"""As kernels.node_autoscaling.node_claims, for pods that look at others or prefer something, with one new node at the most.
+"""Karpenter's scheduling simulation for pods with inter-pod constraints or preferences, with at most one NodeClaim.
 
-What pods ask of one another is written down as kernels.scheduling.inter_pod has it, of H hosts: nodes that are there, those that
-come, and two empty ones of each domain (a zone, a rack, ...) that a new node may be in.
+Constraints are encoded as in `kernels.scheduling.inter_pod`, as pod counters per topology domain over H hosts. The
+hosts are the existing nodes, the upcoming nodes, and two empty nodes for each domain (zone, rack, ...) that the claim
+can be in. Counters are changed in place and restored on return, so one encoding serves all disruption candidates. Each
+pod and relaxation step costs one pass over the nodes.
 """
 
 from __future__ import annotations
@@ -18,16 +20,19 @@ from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, GAINS, HARD, 
 
 
 class Wishes(NamedTuple):
-    """What pods want of a place: first all that they prefer, at each further step one preference less.
+    """The relaxation steps of K kinds of pods. The first step has all preferences, and each later one drops one.
 
-    kind      : int32[P]      pods that want alike
-    step      : int64[K + 1]  a kind's steps are step[k] up to step[k + 1]
-    voice     : int64[S + 1]  a step's voices, all of which must agree, are voice[s] up to voice[s + 1]
-    key       : int64[V, 2]   a voice's kin and ports, see company.Relations
-    own       : int64[K]      the voice by which a kind counts for others
-    again     : bool[K]       one that finds no place is tried again, as others may make it one
-    label     : int64[S]      the labels and taints that a step wants, a row of these:
-    on_host   : bool[L, H]    on_option : bool[L, G]
+    A step has one or more variants of the pod spec, and a node must satisfy all of them.
+
+    kind         : int32[P]      kind of each pod; pods of one kind have equal constraints
+    step         : int64[K + 1]  the steps of kind k are step[k] to step[k + 1], exclusive
+    variant      : int64[S + 1]  the variants of step s are variant[s] to variant[s + 1], exclusive
+    key          : int64[V, 2]   selector class and host port class of each variant; see `Relations`
+    base_variant : int64[K]      the variant under which a placed pod counts for other pods
+    retry        : bool[K]       whether to retry an unplaced pod, because other placements can make it feasible
+    label        : int64[S]      node label and taint requirements of each step, as a row of the next two arrays
+    on_host      : bool[L, H]
+    on_option    : bool[L, G]
     """
 
     kind: npt.NDArray[np.int32]
@@ -42,13 +47,14 @@ class Wishes(NamedTuple):
 
 
 class Hosts(NamedTuple):
-    """Where pods may be counted.
+    """The H hosts on which pods are counted, in D topology domains.
 
-    of_node : int64[M]     the host of each of kernels.node_autoscaling.node_claims' nodes
-    empty   : int64[D]     one of each domain that stays empty      new : int64[D]  one that the new node is
-    domain  : int64[G]     of each option
-    ranked  : int64[G]     options, the cheapest first
-    lost    : int64[T, H]  what the pods of a host count for each counter
+    of_node : int64[M]     host of each node in `Nodes`
+    empty   : int64[D]     a host in each domain that stays empty
+    new     : int64[D]     a host in each domain that represents the claim
+    domain  : int64[G]     domain of each option
+    ranked  : int64[G]     options, cheapest first
+    contribution : int64[T, H]  contribution of each host's pods to each counter
     """
 
     of_node: Ints
@@ -60,9 +66,11 @@ class Hosts(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """As company.Load has them, and as they were once a kernel returns.
+    """Inter-pod counters, which are restored before a kernel returns.
 
-    amounts, totals, ports; hosts : int64[A]  how many are in each slot's domain; limit : int64[.] scratch, a row each
+    amounts, totals, ports : as in `kernels.scheduling.inter_pod`
+    hosts : int64[A]  number of hosts in the domain of each slot
+    limit : int64[.]  scratch, one entry per row of the relations
     """
 
     amounts: Ints
@@ -72,12 +80,12 @@ class Counts(NamedTuple):
     limit: Ints
 
 
-# -- who may be where ------------------------------------------------------------------
+# -- inter-pod filters -----------------------------------------------------------------
 
 
 @borrowing_kernel
 def _weigh(step, wishes, relations, counts):
-    """Fill counts.limit: the most pods that a voice bears in a domain, or the least that it wants there, as of now."""
+    """Fill `counts.limit` with the current maximum pod count for spread and the minimum for affinity."""
     start, rows, limit = relations.start, relations.rows, counts.limit
     for v in range(wishes.voice[step], wishes.voice[step + 1]):
         kin = wishes.key[v, 0]
@@ -89,7 +97,7 @@ def _weigh(step, wishes, relations, counts):
                     seen += 1
                     least = min(least, counts.amounts[slot])
             limit[j] = rows[j, 2] + (least if seen >= rows[j, 3] else 0)
-        wanted = 0  # the first of a group that wants its own company may go anywhere with the key
+        wanted = 0  # The first pod of a self-affine group may use any node that has the topology key.
         for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
             if rows[j, 2] == 0 or counts.totals[rows[j, 0]] > 0:
                 wanted = 1
@@ -99,7 +107,7 @@ def _weigh(step, wishes, relations, counts):
 
 @borrowing_kernel
 def _suits(step, host, wishes, relations, counts):
-    """Whether a place is as a step wants it, room apart. After `_weigh`."""
+    """Return whether a host satisfies a step, ignoring resources. Call `_weigh` first."""
     start, rows, counter, amounts = relations.start, relations.rows, relations.counter, counts.amounts
     if not wishes.on_host[wishes.label[step], host]:
         return False
@@ -124,7 +132,7 @@ def _suits(step, host, wishes, relations, counts):
 
 @borrowing_kernel
 def _count(pod, host, sign, wishes, relations, counts):
-    """A pod comes to a host, or leaves it: sign 1 or -1."""
+    """Add a pod to the counters of a host (sign 1), or remove it (sign -1)."""
     start, rows, own = relations.start, relations.rows, wishes.own[wishes.kind[pod]]
     kin, port = wishes.key[own, 0], wishes.key[own, 1]
     for j in range(start[GAINS, kin], start[GAINS, kin + 1]):
@@ -139,7 +147,7 @@ def _count(pod, host, sign, wishes, relations, counts):
 
 @borrowing_kernel
 def _take_away(host, sign, hosts, relations, counts):
-    """A host goes with all its pods, or is there again: sign -1 or 1."""
+    """Remove a host and its pods from the counters (sign -1), or restore them (sign 1)."""
     for t in range(relations.counter.shape[0]):
         slot = relations.layout[relations.counter[t, 0], host]
         if slot > 0:
@@ -148,12 +156,12 @@ def _take_away(host, sign, hosts, relations, counts):
             counts.hosts[relations.counter[t, 1] + slot] += sign
 
 
-# -- the new node ------------------------------------------------------------------------
+# -- the NodeClaim -----------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _could_be(c, step, g, used, pods, options, wishes):
-    """Whether an option suits a pod of class c, beside what is used of it."""
+    """Return whether option g fits a pod of class c in addition to `used`."""
     holds = options.on_option[c, g] and wishes.on_option[wishes.label[step], g]
     for r in range(used.shape[0]):
         want = pods.request[c, r]
@@ -163,7 +171,7 @@ def _could_be(c, step, g, used, pods, options, wishes):
 
 @borrowing_kernel
 def _narrow(c, step, pods, options, wishes, left, used):
-    """Put a pod on the new node, if that may be of a type that holds it too; gives whether it may."""
+    """Add a pod to the claim if one of its options fits the pod too, and return whether it was added."""
     found = False
     for g in range(left.shape[0]):
         found = found or (left[g] and _could_be(c, step, g, used, pods, options, wishes))
@@ -177,8 +185,11 @@ def _narrow(c, step, pods, options, wishes, left, used):
 
 @borrowing_kernel
 def _opened(c, step, pods, options, remaining, nothing, wishes, hosts, relations, counts, able):
-    """The cheapest option of the first pool that has one for a pod, -1 for none. able : bool[G], filled with all of
-    that pool and domain. nothing : int64[R] of 0"""
+    """Return the cheapest option that fits the pod in the first pool that has one, or -1.
+
+    zero_usage : int64[R]  zeros
+    feasible   : bool[G]   output: all options that fit in the same pool and domain
+    """
     for k in range(remaining.shape[0]):
         for g in range(able.shape[0]):
             able[g] = options.pool[g] == k and _could_be(c, step, g, nothing, pods, options, wishes)
@@ -195,7 +206,7 @@ def _opened(c, step, pods, options, remaining, nothing, wishes, hosts, relations
 
 @borrowing_kernel
 def _launch(c, best, able, pods, options, remaining, left, used):
-    """The new node is one of these options, for a pod of class c at first. best : any of them"""
+    """Open the claim with the `feasible` options and a first pod of class c. `best` is any of the options."""
     for r in range(used.shape[0]):
         largest = 0
         for g in range(able.shape[0]):
@@ -206,12 +217,12 @@ def _launch(c, best, able, pods, options, remaining, left, used):
         left[g] = able[g]
 
 
-# -- a simulated scheduling --------------------------------------------------------------
+# -- scheduling simulation ---------------------------------------------------------------
 
 
 @borrowing_kernel
 def _first_node(c, step, pods, nodes, wishes, hosts, relations, counts):
-    """The first node that suits a pod and has room for it; the number of nodes if none does."""
+    """Return the first feasible node for a pod, or the number of nodes if there is none."""
     node = 0
     while node < nodes.row.shape[0] and not (
         has_room(c, node, pods, nodes) and _suits(step, hosts.of_node[node], wishes, relations, counts)
@@ -222,7 +233,7 @@ def _first_node(c, step, pods, nodes, wishes, hosts, relations, counts):
 
 @borrowing_kernel
 def _undo(queue, launched, pods, nodes, wishes, hosts, relations, counts, target):
-    """Nobody was placed. launched : the host of the new node"""
+    """Undo all placements. `claim_host` is the host that represents the claim."""
     for i in range(queue.shape[0]):
         pod, node = queue[i], target[queue[i]]
         if node >= 0:
@@ -234,16 +245,16 @@ def _undo(queue, launched, pods, nodes, wishes, hosts, relations, counts, target
 
 @kernel
 def schedule_in_company(queue, closed, pods, nodes, options, wishes, hosts, relations, counts, target, left):
-    """Each pod to the first node that suits it, else to the one new node. Gives 0 or 1 new nodes, or STUCK, MANY,
-    UPCOMING as `kernels.node_autoscaling.node_claims.schedule` does with strict=True and most=1.
+    """Place each pod on the first feasible node, or else on the single claim.
 
-    Who finds no place gives up one preference after another. Who finds none then is tried again after all others, with
-    all that it prefers.
+    Returns the number of claims (0 or 1) or a failure code, as `node_claims.schedule` does in strict mode with one
+    claim. A pod that does not fit relaxes its preferences one at a time. If it still does not fit, it is retried after
+    all other pods, with its preferences restored.
 
-    queue  : int64[n]  pods by their turns
-    closed : int64[.]  nodes that are gone with their pods, and aren't open
-    target : int64[P]  -1 before; filled: a node, M for the new one, or -1
-    left   : bool[G]   filled: the options of the new node
+    queue         : int64[n]  pods in scheduling order
+    closed        : int64[X]  nodes that are removed with their pods; they must already be unschedulable
+    target        : int64[P]  -1 on entry; output: a node, M for the claim, or -1
+    claim_options : bool[G]   output: remaining options of the claim
     """
     count, new, line = queue.shape[0], nodes.row.shape[0], np.arange(queue.shape[0])
     nothing, used = np.zeros((2, pods.request.shape[1]), dtype=np.int64)

@@ -1,7 +1,7 @@
-"""Pods tried on nodes that are there and on nodes that could be: packing of new nodes, emptying of old ones.
+"""First-fit kernels that pack pods onto new nodes and simulate the drain of existing nodes.
 
-N nodes, C classes of pods, R resources, for filters that look at one node at a time. Amounts are
-exact int64. Nodes are tried from the lowest row on, so that an answer is a function of the input.
+Shapes: N nodes, C pod classes, R resources. Only filters that depend on a single node are supported. Amounts are exact
+int64. Nodes are tried in row order, so results are deterministic.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from k8slab.kernels._numba.jit import kernel
 
 @kernel
 def _fits(request, c, free, node):
-    """Whether a pod of class c has room; of what it doesn't ask for a node may be over-full."""
+    """Return whether a pod of class c fits. The node may be overcommitted on resources not requested."""
     room = True
     for r in range(request.shape[1]):
         room = room and (request[c, r] <= 0 or request[c, r] <= free[node, r])
@@ -28,20 +28,20 @@ def _charge(request, c, free, node, sign):
 
 @kernel
 def pack_new(group_class, group_count, request, allowed, room, most, placed, taken):
-    """First-fit decreasing over new nodes of one template; gives how many got a pod.
+    """Pack pods onto new nodes of one template by first-fit decreasing. Return the number of nodes used.
 
-    group_class : int32[G]     groups of equal pods in the order they are tried
+    group_class : int32[G]     class of each group of equivalent pods, in packing order
     group_count : int64[G]
     request     : int64[C, R]
-    allowed     : bool[C]      may a class use such a node
-    room        : int64[R]     of an empty one
-    most        : so many nodes at the most
-    placed      : int64[G]     filled: how many pods of each group found room
-    taken       : int64[R]     filled: what they request together
+    allowed     : bool[C]      whether the class may use the template
+    available   : int64[R]     free capacity of an empty node
+    max_nodes   : maximum number of nodes to add
+    placed      : int64[G]     output: pods placed from each group
+    taken       : int64[R]     output: their total request
 
-    domain.node_autoscaling.cluster_autoscaler.estimator's rule: a group's pods on the nodes that were added, in order,
-    up to the first that fits nowhere; the rest on one new node after another. A node that got none
-    stays, and no other is added while it is the last.
+    Implements `domain.node_autoscaling.cluster_autoscaler.estimator`. A group's pods first fill the nodes already
+    added, in order, and the rest go to new nodes. A new node that receives no pod is kept, and no further node is
+    added while it is empty.
     """
     free = np.empty((most, room.shape[0]), dtype=np.int64)
     empty = np.ones(most, dtype=np.bool_)
@@ -61,11 +61,11 @@ def pack_new(group_class, group_count, request, allowed, room, most, placed, tak
                 node += 1
         while left > 0 and not stop:
             if added and empty[added - 1]:
-                break  # an empty node refused it: so would the next
+                break  # Another empty node would reject the pod too.
             if added == most:
                 stop = True
                 break
-            # One by one: for a slice numba also compiles the message that it would not fit, which takes 5 seconds.
+            # Copy by element: for a slice assignment numba also compiles the shape error message, which takes 5 s.
             for r in range(room.shape[0]):
                 free[added, r] = room[r]
             added += 1
@@ -83,9 +83,9 @@ def pack_new(group_class, group_count, request, allowed, room, most, placed, tak
 
 @kernel
 def _empty_one(node, head, following, pod_class, request, allowed, free, is_open, trial):
-    """Move all pods of a node elsewhere; gives -1, or the pod that fits nowhere, all others put back.
+    """Move all pods of a node to other nodes and return -1, or undo and return the pod that does not fit.
 
-    trial : int64[P]  filled: where each goes
+    destination : int64[P]  output: new node of each pod
     """
     pod = head[node]
     while pod >= 0:
@@ -107,16 +107,18 @@ def _empty_one(node, head, following, pod_class, request, allowed, free, is_open
 
 @kernel
 def empty_each(nodes, head, following, pod_class, request, allowed, free, is_open, target, stuck):
-    """Of each node by itself, the others as they are: could all its pods go elsewhere, and where?
+    """Simulate the drain of each node independently.
 
     nodes     : int64[K]
-    head      : int64[N]    a node's first pod that would have to move, -1 for none
-    following : int64[P]    the next pod of the same node, -1 after the last
-    pod_class : int32[P]    request : int64[C, R]    allowed : bool[C, >= N]
-    free      : int64[N, R] as it was when this returns
-    is_open   : bool[N]     takes pods
-    target    : int64[P]    filled for the pods of nodes that could go: where each goes; left as it is for others
-    stuck     : int64[K]    filled: -1 if all go, else the pod that fits nowhere
+    head      : int64[N]       first pod to move from each node, or -1
+    next_pod  : int64[P]       next pod on the same node, or -1
+    pod_class : int32[P]
+    request   : int64[C, R]
+    allowed   : bool[C, >= N]  whether the class passes the node's static filters
+    free      : int64[N, R]    restored before the kernel returns
+    is_open   : bool[N]        whether the node is schedulable
+    target    : int64[P]       output: new node of each pod on a removable node; other entries are unchanged
+    unplaced  : int64[K]       output: the first pod that does not fit, or -1 if the node is removable
     """
     trial = np.empty(target.shape[0], dtype=np.int64)
     for k in range(nodes.shape[0]):
@@ -131,7 +133,7 @@ def empty_each(nodes, head, following, pod_class, request, allowed, free, is_ope
 
 @kernel
 def link(pods, nodes, head, last, following):
-    """Fill the lists of pods by node, in the order given; all are -1 before. pods, nodes : int64[n]"""
+    """Build linked lists of `pods` by `nodes`, both int64[n], in input order. The outputs are -1 on entry."""
     for i in range(pods.shape[0]):
         pod, node = pods[i], nodes[i]
         if head[node] < 0:

@@ -1,6 +1,6 @@
-"""Which nodes cluster-autoscaler tries to do without: domain.node_autoscaling.cluster_autoscaler.scale_down.eligibility over columns.
+"""Scale-down eligibility over arrays of N nodes, R resources and G groups.
 
-N nodes, R resources, G groups.
+The reference implementation is `domain.node_autoscaling.cluster_autoscaler.scale_down.eligibility`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, UNREADY, ch
 
 
 class Eligibility(NamedTuple):
-    """Flags.
+    """Eligibility settings.
 
-    unready_enabled : nodes that aren't ready may go
-    threshold : float64[G]  the most that a ready node may use
-    shared    : int64[.]    rows of the resources of which the larger share counts
-    gpu_group : bool[G]     of whose nodes the share of GPUs counts
-    gpu_rows  : int64[.]    of kinds of GPUs
+    unready_enabled : whether unready nodes may be removed
+    threshold       : float64[G]  maximum utilization of an eligible ready node
+    resource_rows   : int64[.]    resources whose maximum utilization counts on nodes without GPUs
+    gpu_group       : bool[G]     groups for which GPU utilization counts instead
+    gpu_rows        : int64[.]    GPU resources
     """
 
     unready_enabled: bool
@@ -33,8 +33,12 @@ class Eligibility(NamedTuple):
 
 
 class Nodes(NamedTuple):
-    """condition : int8[>= N], see kernels.node_autoscaling.cluster_snapshot; group : int32[N], -1 for none; allocatable, free :
-    int64[>= N, R]"""
+    """The node arrays that eligibility depends on.
+
+    condition         : int8[>= N]  see `cluster_snapshot`
+    group             : int32[N]    -1 for no group
+    allocatable, free : int64[>= N, R]
+    """
 
     condition: npt.NDArray[np.int8]
     group: npt.NDArray[np.int32]
@@ -44,16 +48,16 @@ class Nodes(NamedTuple):
 
 @borrowing_kernel
 def utilization(node, nodes, left_out, k, rules):
-    """The larger share that is requested of a group's node; NaN where it has nothing of a resource but a kind of GPU.
+    """Return the utilization of a node in a group, or NaN if it has none of a non-GPU resource.
 
-    left_out : int64[K, R]  row k is what its pods request that count neither as used nor as capacity; K = 0 if all do
+    ignored : int64[K, R]  row k holds the requests excluded from usage and capacity; K = 0 if there are none
     """
     most, is_gpu = 0.0, rules.gpu_group[nodes.group[node]] and rules.gpu_rows.shape[0] > 0
     rows = rules.gpu_rows if is_gpu else rules.shared
     for i in range(rows.shape[0]):
         has, out = nodes.allocatable[node, rows[i]], left_out[k, rows[i]] if left_out.shape[0] else 0
         if has > 0:
-            # 0 of 0, where those that are left out have all of it, is a share of 0.
+            # If ignored pods take all of the capacity, 0 / 0 counts as 0.
             used = has - nodes.free[node, rows[i]] - out
             most = max(most, used / (has - out) if used > 0 else 0.0)
         elif not is_gpu:
@@ -73,14 +77,18 @@ def _is_idle(node, nodes, left_out, k, rules):
 
 @borrowing_kernel
 def worth_trying(rows, nodes, left_out, rules, idle):
-    """Set `idle`, bool[>= N], of these nodes by what they hold. rows : int64[K]; left_out : see `utilization`"""
+    """Update `eligible`, bool[>= N], for the nodes in `rows`, int64[K]. See `utilization` for `ignored`."""
     for k in range(rows.shape[0]):
         idle[rows[k]] = _is_idle(rows[k], nodes, left_out, k, rules)
 
 
 @borrowing_kernel
 def still_worth_trying(pods, rows, request, nodes, left_out, rules, idle):
-    """Clear `idle` of nodes that aren't once these pods are there. pods, rows : int64[K]; request : int64[P, R]"""
+    """Clear `eligible` for nodes that exceed the threshold once reserved pods are included.
+
+    pods, rows : int64[K]     reserved pods and their nodes
+    request    : int64[P, R]
+    """
     for k in range(rows.shape[0]):
         charge(request[pods[k]], nodes.free[rows[k]], 1)
     for k in range(rows.shape[0]):

@@ -1,10 +1,11 @@
-"""Cluster-autoscaler's rules: how many nodes to add, of which group, and which may go.
+"""The scale-up and scale-down rules of cluster-autoscaler, as pure functions and values.
 
-limiter          how many nodes one estimate may add
-snapshot         the nodes and pods that an estimate tries on, with the filters it knows
-estimator        first-fit decreasing over one template node
-expanders        which group's option is best, and chains of such choices
-utilization      how full a node is, as scaling down sees it
-scale_down       which nodes are unneeded, and since long enough
-deletion_budget  how many of them go at once
+backoff          exponential backoff of node groups after a failed scale-up
+limiter          limits on the number of nodes that one estimate may add
+snapshot         scalar cluster snapshot and filters for the reference estimator
+estimator        first-fit decreasing bin packing onto one node template
+expanders        strategies that choose the node group to scale up
+utilization      node utilization, as scale-down computes it
+scale_down       scale-down eligibility and the minimum unneeded time
+deletion_budget  limits on parallel node deletions
 """

@@ -1,7 +1,7 @@
-"""Node groups that failed to grow are left alone for a while. Pure.
+"""Exponential backoff of node groups after a failed scale-up.
 
-After cluster-autoscaler's utils/backoff: 5 minutes, doubling to 30, forgotten 3 hours after the last
-failure. Failures while a group is left alone anyway lengthen nothing further.
+Follows cluster-autoscaler's utils/backoff: the backoff starts at 5 minutes, doubles up to 30 minutes and resets
+3 hours after the last failure. A failure during a backoff restarts it without doubling its duration.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class _Entry:
 
 
 class GroupBackoff:
-    """Until when each group is left alone.
+    """The backoff state of each node group.
 
     >>> backoff = GroupBackoff()
     >>> [backoff.failed("web", at * SECOND_NS) // SECOND_NS for at in (0, 100, 401)]
@@ -34,14 +34,14 @@ class GroupBackoff:
 
     def __init__(self, initial_ns: int = INITIAL_NS, max_ns: int = MAX_NS, reset_ns: int = RESET_NS) -> None:
         if not 0 < initial_ns <= max_ns:
-            raise InputError(f"a back-off from {initial_ns:,} to {max_ns:,} ns; wanted more than 0, and no less then")
+            raise InputError(f"backoff from {initial_ns:,} to {max_ns:,} ns; expected 0 < initial_ns <= max_ns")
         self._initial_ns = initial_ns
         self._max_ns = max_ns
         self._reset_ns = reset_ns
         self._groups: dict[str, _Entry] = {}
 
     def failed(self, group: str, now_ns: int) -> int:
-        """A group failed to grow; gives the instant until when it is left alone now."""
+        """Record a failed scale-up and return the time at which the group's backoff ends."""
         self.forget_old(now_ns)
         known = self._groups.get(group)
         duration_ns = self._initial_ns
@@ -52,15 +52,15 @@ class GroupBackoff:
         return now_ns + duration_ns
 
     def holds(self, group: str, now_ns: int) -> bool:
-        """Whether a group is left alone now."""
+        """Return whether the group is in backoff."""
         known = self._groups.get(group)
         return known is not None and now_ns <= known.until_ns
 
     def succeeded(self, group: str) -> None:
-        """A group has grown: its failures are forgotten."""
+        """Reset the group's backoff after a successful scale-up."""
         self._groups.pop(group, None)
 
     def forget_old(self, now_ns: int) -> None:
-        """Forget the failures of long ago."""
+        """Drop entries whose last failure is older than the reset timeout."""
         for group in [name for name, one in self._groups.items() if one.failed_ns + self._reset_ns < now_ns]:
             del self._groups[group]

@@ -1,7 +1,7 @@
-"""How many of the nodes that may go, go at once. Pure.
+"""Limits on the number of nodes that scale-down deletes in parallel.
 
-After core/scaledown/budgets. Groups that scale all or nothing ("atomic") go first, wholly or not
-at all; one of them may be more than the budget, while any budget is left, lest it starve.
+Follows core/scaledown/budgets. Atomic (all-or-nothing) groups are handled first, and are deleted completely or not
+at all. To avoid starvation, one atomic group may exceed the budget as long as some budget remains.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ class GroupNodes:
 
 @dataclass(frozen=True)
 class DeletionBudget:
-    """How many nodes may be on their way out; the field names are cluster-autoscaler's flags."""
+    """The maximum numbers of parallel deletions. Field names match cluster-autoscaler's flags."""
 
     max_scale_down_parallelism: int = 10
     max_drain_parallelism: int = 1
 
     def __post_init__(self) -> None:
         if self.max_scale_down_parallelism < 0 or self.max_drain_parallelism < 0:
-            raise InputError(f"{self}: wanted 0 or more")
+            raise InputError(f"{self}: expected limits of 0 or more")
 
 
 @dataclass(frozen=True)
 class AtomicGroup:
-    """An all-or-nothing group: the size it should have, and how many nodes have registered."""
+    """The target size and the number of registered nodes of an all-or-nothing group."""
 
     target_size: int
     registered: int
@@ -42,7 +42,7 @@ class AtomicGroup:
 
 @dataclass(frozen=True)
 class Deletions:
-    """What may go now, by group."""
+    """The nodes to delete now, by group: empty nodes and nodes that need a drain."""
 
     empty: list[GroupNodes]
     drain: list[GroupNodes]
@@ -56,7 +56,7 @@ def crop_to_budget(
     empty_in_progress: int = 0,
     drain_in_progress: int = 0,
 ) -> Deletions:
-    """The nodes that go now; each group is named once in `empty` and once in `drain` at most."""
+    """Select the nodes to delete now. Each group may appear at most once in `empty` and once in `drain`."""
     left = _Left(
         budget.max_scale_down_parallelism - empty_in_progress - drain_in_progress,
         budget.max_drain_parallelism - drain_in_progress,
@@ -68,7 +68,7 @@ def crop_to_budget(
             group, draining.get(group.group), atomic[group.group], chosen
         ):
             break
-    # From here on what is drained counts against both.
+    # From here on, drained nodes count against both limits.
     left.drain = min(left.all, left.drain)
     with_empty = {group.group for group in empty}
     for group in drain:
@@ -83,7 +83,7 @@ def crop_to_budget(
 
 @dataclass
 class _Left:
-    """What is left of the budget: of all nodes, and of those that must be drained."""
+    """The remaining budget for all deletions and for drains."""
 
     all: int
     drain: int
@@ -92,7 +92,7 @@ class _Left:
     def take_atomic(
         self, empty: GroupNodes | None, drain: GroupNodes | None, group: AtomicGroup, chosen: Deletions
     ) -> bool:
-        """Take the group's nodes if they are the whole of it; False if no budget is left for it, nor for any after."""
+        """Select the nodes if they make up the whole group. Return False if the budget is exhausted."""
         drained = len(drain.nodes) if drain is not None else 0
         nodes = drained + (len(empty.nodes) if empty is not None else 0)
         if self.all < nodes or self.drain < drained:
@@ -110,7 +110,7 @@ class _Left:
 
 
 def _crop(chosen: list[GroupNodes], groups: Sequence[GroupNodes], budget: int) -> int:
-    """Add nodes while there is budget; how many were added."""
+    """Append nodes to `chosen` until the budget is used up, and return the number appended."""
     left = budget
     for group in groups:
         if left < 1:

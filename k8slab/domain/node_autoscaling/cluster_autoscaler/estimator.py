@@ -1,8 +1,10 @@
-"""How many nodes of one template a set of pending pods needs: first-fit decreasing. Pure.
+"""Estimate how many nodes of one template pending pods need, by first-fit decreasing bin packing.
 
-After estimator/binpacking_estimator.go and decreasing_pod_orderer.go. Here groups of equal size
-keep their order, and nodes are tried from the first on, so that an estimate is a function of its
-input; upstream goes on from the node after the last that fitted.
+Follows estimator/binpacking_estimator.go and decreasing_pod_orderer.go, with two differences that make the result
+deterministic: groups of equal size keep their order, and the search starts at the first node (upstream resumes after
+the last node that fit).
+
+`estimate` is the reference implementation for conformance tests. Simulations use `kernels.repacking.pack_new`.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import HOSTNAME,
 
 @dataclass(frozen=True)
 class PodGroup:
-    """Equal pods of one workload."""
+    """Equivalent pods of one workload."""
 
     pod: PodShape
     count: int
@@ -24,10 +26,10 @@ class PodGroup:
 
 @dataclass(frozen=True)
 class Estimate:
-    """What an estimate found.
+    """The result of an estimate.
 
-    nodes     : how many got at least one pod
-    scheduled : (group, pods placed) in the order the groups were tried; those with none are left out
+    nodes     : number of nodes that received at least one pod
+    scheduled : (group, pods placed) in packing order, without groups that placed no pod
     """
 
     nodes: int
@@ -35,12 +37,12 @@ class Estimate:
 
     @property
     def pods(self) -> int:
-        """How many pods were placed."""
+        """The number of pods placed."""
         return sum(count for _, count in self.scheduled)
 
 
 def decreasing_order(pods: Sequence[PodShape], node: NodeShape) -> list[int]:
-    """The pods' numbers, the largest share of the node first: cpu / allocatable + memory / allocatable."""
+    """Return pod indices by decreasing size, defined as cpu / allocatable + memory / allocatable."""
 
     def share(pod: PodShape) -> float:
         cpu = pod.cpu_milli / node.cpu_milli if node.cpu_milli else 0.0
@@ -56,10 +58,10 @@ def estimate(
     limiter: EstimationLimiter,
     now_ns: int = 0,
 ) -> Estimate:
-    """Pack the groups into new nodes like the template.
+    """Pack the pod groups onto new nodes of the template.
 
-    existing : the cluster's nodes, which take a pod only where spreading over hostnames sends it there
-    limiter  : is asked before each node, and begins anew
+    existing : the cluster's nodes; they receive a pod only if a hostname spread constraint sends it there
+    limiter  : restarted, and then consulted before each new node
     """
     limiter.start(now_ns)
     packing = _Packing(template, existing, limiter, now_ns)
@@ -90,11 +92,11 @@ def fastpath_group(groups: Iterable[PodGroup], node: NodeShape) -> int:
 
 @dataclass
 class _Packing:
-    """An estimate under way.
+    """The state of an estimate in progress.
 
     added : the new nodes, in order
-    used  : the nodes that got a pod; an existing one counts too, as upstream has it
-    full  : the limiter refused a node; what comes after is tried on the added ones alone
+    used  : the nodes that received a pod; as upstream, this includes existing nodes
+    full  : whether the limiter denied a node; later pods are tried only on the nodes already added
     """
 
     template: NodeShape
@@ -111,7 +113,7 @@ class _Packing:
             self.snapshot.add(name, shape)
 
     def pack(self, group: PodGroup, workload: int) -> int:
-        """Place what can be placed of a group; how many pods that were."""
+        """Place as many pods of a group as possible, and return their number."""
         placed = 0
         while placed < group.count and self._placed_on_any(group.pod, workload, self.added):
             placed += 1
@@ -120,7 +122,7 @@ class _Packing:
         return placed
 
     def _placed_on_new(self, pod: PodShape, workload: int) -> bool:
-        """On the last node, on another one that spreading sends it to, or on one more."""
+        """Try the last added node, then any node that hostname spreading allows, then a new node."""
         if self.added:
             refusal = self.snapshot.refusal(pod, workload, self.added[-1])
             if not refusal:
@@ -130,12 +132,12 @@ class _Packing:
                 if self._placed_on_any(pod, workload, others):
                     return True
             if self.added[-1] not in self.used:
-                return False  # an empty node refused it: so would the next
+                return False  # Another empty node would reject the pod too.
         if not self.limiter.permits(self.now_ns):
             self.full = True
             return False
         self._add_node()
-        # Refused even there: the empty node stays, for the next group to find.
+        # If the new node rejects the pod, it stays empty and is available to the next group.
         return self._placed_on_any(pod, workload, self.added[-1:])
 
     def _placed_on_any(self, pod: PodShape, workload: int, nodes: Iterable[str]) -> bool:

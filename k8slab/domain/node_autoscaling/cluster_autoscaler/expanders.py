@@ -1,7 +1,7 @@
-"""Which of several groups to grow: the expanders, each a filter that keeps the best options, ties and all. Pure.
+"""Expanders, which choose the node group to scale up.
 
-After cluster-autoscaler's expander packages. A chain narrows until one is left; what is left of
-more is the fallback's choice, at random in upstream.
+Follows cluster-autoscaler's expander packages. Each expander is a filter that keeps the best options, including ties.
+A chain applies filters until one option remains. Otherwise its fallback, which is random upstream, breaks the tie.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from k8slab.errors import InputError
 
 GPU_UNFITNESS: Final = 1000.0
 NOT_EXIST_COEFFICIENT: Final = 2.0
-# Upstream begins its search for the highest priority with this one.
+# The initial value of upstream's search for the highest priority.
 LEAST_PRIORITY: Final = -1
-# (nodes in the cluster at most, cores of the node to prefer); beyond the last, LARGEST_CORES
+# (maximum cluster size in nodes, cores of the preferred node). Larger clusters prefer _LARGEST_CORES.
 _PREFERRED: Final = ((2, 1), (6, 2), (20, 4), (60, 8), (200, 16))
 _LARGEST_CORES: Final = 32
 
@@ -28,10 +28,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class ExpansionOption:
-    """A group that could grow: by how many nodes, for which pods.
+    """A possible scale-up: a node group, a number of new nodes and the pods that they would run.
 
-    node   : what a node of it is, None if that isn't known
-    exists : False for a group that would first be created
+    node   : the group's node template, or None if unknown
+    exists : False if the group would have to be created first
     """
 
     group: str
@@ -47,27 +47,27 @@ Options = Sequence[ExpansionOption]
 
 
 def least_waste(options: Options) -> list[ExpansionOption]:
-    """Those with the smallest sum of the shares of cpu and memory that the new nodes would leave idle.
+    """Keep the options with the smallest sum of unused CPU and memory fractions on the new nodes.
 
-    An option whose node isn't known is dropped.
+    Options without a node template are dropped.
     """
     return _least([(option, _waste(option, option.node)) for option in options if option.node is not None])
 
 
 def most_pods(options: Options) -> list[ExpansionOption]:
-    """Those that help the most pods."""
+    """Keep the options that schedule the most pods."""
     return _least([(option, -len(option.pods)) for option in options])
 
 
 def least_nodes(options: Options) -> list[ExpansionOption]:
-    """Those with the fewest nodes; an option of none is dropped."""
+    """Keep the options that add the fewest nodes. Options that add no node are dropped."""
     return _least([(option, option.node_count) for option in options if option.node_count > 0])
 
 
 def priority(options: Options, priorities: Mapping[int, Sequence[str]]) -> list[ExpansionOption]:
-    """Those whose group's name matches a pattern of the highest priority that matches any; all, if none does.
+    """Keep the options whose group name matches the highest-priority pattern, or all if none matches.
 
-    A priority below -1 prefers nothing. Raises InputError for a pattern that is no regular expression.
+    Priorities below -1 are ignored. Raises InputError for an invalid regular expression.
     """
     compiled = {rank: [_compiled(pattern) for pattern in patterns] for rank, patterns in priorities.items()}
     ranked = []
@@ -80,10 +80,10 @@ def priority(options: Options, priorities: Mapping[int, Sequence[str]]) -> list[
 
 @dataclass(frozen=True)
 class Pricing:
-    """What things cost; a name that isn't there has no known price.
+    """Prices of node groups and pods, by name. A missing name has an unknown price.
 
-    stabilization : the price of a pod of 500 mCPU and 500 MiB for an hour, which keeps options
-                    with few pods from extremes; None where it isn't known, which is as 0
+    stabilization : hourly price of a pod with 500 mCPU and 500 MiB, which damps the scores of options with few
+                    pods; None (unknown) counts as 0
     """
 
     nodes: Mapping[str, float]
@@ -93,11 +93,11 @@ class Pricing:
 
 
 def price(options: Options, pricing: Pricing) -> list[ExpansionOption]:
-    """Those with the smallest unfitness * (nodes' price + stab) / (pods' price + stab).
+    """Keep the options that minimize unfitness * (node price + stabilization) / (pod price + stabilization).
 
-    Unfitness is how far the node's cpu is from the preferred one, fading to 1 as more nodes
-    are added; a GPU node's is 1,000, and a group that isn't there yet counts double. An option
-    whose price isn't known is dropped.
+    Unfitness is the ratio between the node's CPU and the preferred CPU, and tends to 1 as the node count grows. GPU
+    nodes have an unfitness of 1,000. The score doubles for a group that does not exist yet. Options with an unknown
+    price are dropped.
     """
     scored = []
     for option in options:
@@ -108,7 +108,7 @@ def price(options: Options, pricing: Pricing) -> list[ExpansionOption]:
 
 
 def preferred_node_cores(cluster_nodes: int) -> int:
-    """The cores of the node that the price expander prefers in a cluster of this size.
+    """Return the core count of the node that the price expander prefers in a cluster of this size.
 
     >>> preferred_node_cores(2), preferred_node_cores(7), preferred_node_cores(201)
     (1, 4, 32)
@@ -118,13 +118,13 @@ def preferred_node_cores(cluster_nodes: int) -> int:
 
 @dataclass(frozen=True)
 class Chain(Generic[T]):
-    """Filters in a row, and what chooses where they leave more than one."""
+    """A sequence of expanders, and a fallback that breaks the remaining ties."""
 
     filters: Sequence[Callable[[Sequence[T]], Sequence[T]]]
     fallback: Callable[[Sequence[T]], T | None]
 
     def best(self, options: Sequence[T]) -> T | None:
-        """The option that is left; None if there is none."""
+        """Return the best option, or None if no option remains."""
         left = options
         for narrow in self.filters:
             left = narrow(left)
@@ -151,7 +151,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     try:
         return re.compile(pattern)
     except re.error as error:
-        raise InputError(f"priority expander: {pattern!r} is no regular expression: {error}") from error
+        raise InputError(f"priority expander: {pattern!r} is not a valid regular expression: {error}") from error
 
 
 def _price_score(option: ExpansionOption, node: NodeShape, pricing: Pricing, stabilization: float) -> float:

@@ -1,7 +1,6 @@
-"""How many nodes one estimate may add. Pure.
+"""Limits on the number of nodes that one estimate may add.
 
-After estimator/threshold_based_limiter.go and its thresholds. Of a limit, 0 is none and -1 is
-that nothing is allowed.
+Follows estimator/threshold_based_limiter.go and its thresholds. A limit of 0 means unlimited, and -1 allows no nodes.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ UNLIMITED = 0
 
 
 def min_limit(base: int, target: int) -> int:
-    """The tighter of two limits; a negative one allows nothing.
+    """Return the tighter of two limits. A negative limit allows no nodes.
 
     >>> min_limit(5, 10), min_limit(0, 10), min_limit(5, 0), min_limit(-3, 10)
     (5, 10, 5, -1)
@@ -27,7 +26,7 @@ def min_limit(base: int, target: int) -> int:
 
 
 def cluster_capacity_limit(max_nodes_total: int, current_nodes: int) -> int:
-    """How many nodes the cluster may still take; no limit where it has none."""
+    """Return how many nodes may still be added to the cluster, or UNLIMITED."""
     if max_nodes_total == 0:
         return UNLIMITED
     room = max_nodes_total - current_nodes
@@ -43,21 +42,21 @@ class GroupSize:
 
 
 def similar_groups_limit(group: GroupSize, similar: Iterable[GroupSize]) -> int:
-    """The room in the group and those like it together; one that is over its maximum adds nothing."""
+    """Return the total headroom of a group and its similar groups. Oversized groups count as 0."""
     room = sum(max(0, size.max - size.current) for size in (group, *similar))
     return room if room > 0 else NOTHING
 
 
 @dataclass(frozen=True)
 class Threshold:
-    """One limit to an estimate, of nodes and of time; upstream's default is 1,000 nodes and 10 s a group."""
+    """A node and time limit for an estimate. The defaults are upstream's: 1,000 nodes and 10 s per group."""
 
     max_nodes: int = 1000
     max_duration_ns: int = 10 * 10**9
 
 
 class EstimationLimiter:
-    """Counts the nodes of one estimate against the tightest of its thresholds. It is told the time."""
+    """Counts the nodes of one estimate against the tightest threshold. The caller passes the time."""
 
     def __init__(self, thresholds: Iterable[Threshold]) -> None:
         self._max_nodes = self._max_duration_ns = UNLIMITED
@@ -67,14 +66,14 @@ class EstimationLimiter:
         self.start(0)
 
     def start(self, now_ns: int) -> None:
-        """Begin another estimate."""
+        """Start a new estimate."""
         self._started_ns = now_ns
         self.nodes = 0
 
     def permits(self, now_ns: int) -> bool:
-        """Whether one more node may be added; if so, it is counted."""
+        """Return whether one more node may be added, and count it if so."""
         if now_ns < self._started_ns:
-            raise InputError(f"an estimate begun at {self._started_ns:,} ns is asked at {now_ns:,} ns, before it")
+            raise InputError(f"now_ns={now_ns:,} is before the start of the estimate at {self._started_ns:,} ns")
         too_many = self._max_nodes < 0 or (self._max_nodes > 0 and self.nodes >= self._max_nodes)
         spent_ns = now_ns - self._started_ns
         too_late = self._max_duration_ns < 0 or (self._max_duration_ns > 0 and spent_ns > self._max_duration_ns)

@@ -1,6 +1,7 @@
-"""Which nodes are unneeded, and which of those may go now. Pure.
+"""Scale-down eligibility, and the time for which a node must be unneeded before it is removed.
 
-After core/scaledown/eligibility and core/scaledown/unneeded. Reasons are upstream's names.
+Follows core/scaledown/eligibility and core/scaledown/unneeded, and uses upstream's reason names. The functions are
+reference implementations for conformance tests. Simulations apply the same rules to arrays.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ UNREADY_NS: Final = 1200 * SECOND_NS
 
 
 class Unremovable(Enum):
-    """Why a node stays; the value is upstream's name."""
+    """The reason why a node cannot be removed. Values are upstream's names."""
 
     NO_REASON = "NoReason"
     BEING_DELETED = "CurrentlyBeingDeleted"
@@ -38,10 +39,10 @@ class Unremovable(Enum):
 
 @dataclass(frozen=True)
 class Candidate:
-    """A node that scaling down looks at.
+    """A node that scale-down considers.
 
-    to_be_deleted_ns    : when the autoscaler tainted it to delete it, None if it didn't
-    scale_down_disabled : its annotation says so
+    to_be_deleted_ns    : when the autoscaler added the deletion taint, or None
+    scale_down_disabled : whether the node has the scale-down-disabled annotation
     """
 
     name: str
@@ -55,7 +56,7 @@ class Candidate:
 
 @dataclass(frozen=True)
 class EligibilityConfig:
-    """Flags of eligibility."""
+    """The flags that determine scale-down eligibility."""
 
     utilization_threshold: float = UTILIZATION_THRESHOLD
     scale_down_unready_enabled: bool = True
@@ -63,10 +64,11 @@ class EligibilityConfig:
 
 
 def eligibility(node: Candidate, config: EligibilityConfig, now_ns: int) -> Unremovable:
-    """Why the node isn't even tried, NO_REASON if it is.
+    """Return why the node is not eligible for scale-down, or NO_REASON if it is.
 
-    A taint older than five minutes is that of a deletion which came to nothing. Utilization
-    at the threshold is allowed, and any on an unready node; one that can't be told is an error on both.
+    A deletion taint older than five minutes belongs to a failed deletion and is ignored. A ready node is eligible up
+    to and including the utilization threshold, and an unready node at any utilization. For both, it is an error if
+    the utilization cannot be computed.
     """
     tainted_ns = node.to_be_deleted_ns
     if tainted_ns is not None and now_ns - tainted_ns < BEING_DELETED_NS:
@@ -85,7 +87,7 @@ def eligibility(node: Candidate, config: EligibilityConfig, now_ns: int) -> Unre
 
 @dataclass(frozen=True)
 class GroupState:
-    """A node group, and how long its nodes must be unneeded; None is a setting that can't be read."""
+    """A node group's size and minimum unneeded times. None means that the setting cannot be read."""
 
     target_size: int
     min_size: int = 0
@@ -96,7 +98,7 @@ class GroupState:
 
 @dataclass(frozen=True)
 class Unneeded:
-    """A node that could go, and since when without interruption."""
+    """An unneeded node, and the time since which it has been continuously unneeded."""
 
     since_ns: int
     ready: bool = True
@@ -106,13 +108,13 @@ class Unneeded:
 def removable(
     node: Unneeded, group: GroupState | None, removed: int, now_ns: int, nodes_left: int | None = None
 ) -> Unremovable:
-    """Why an unneeded node stays still, NO_REASON if it may go now.
+    """Return why an unneeded node cannot be removed yet, or NO_REASON if it can.
 
-    group      : None for a node of no group
-    removed    : how many of the group were let go in this pass already
-    nodes_left : how many more nodes the cluster's minimum lets go, None without one
+    group      : None if the node belongs to no group
+    removed    : nodes of the group already selected in this pass
+    nodes_left : further removals that the cluster-wide minimum allows, or None if there is no minimum
 
-    It must be unneeded for more than its time, strictly; a time of 0 is none, and it may go at once.
+    The node must be unneeded for strictly longer than the group's time. A time of 0 allows immediate removal.
     """
     wanted_ns = 0 if group is None else group.unneeded_ns if node.ready else group.unready_ns
     if wanted_ns is None:
@@ -131,7 +133,7 @@ def removable(
 def removable_at(
     empty: Sequence[Unneeded], drain: Sequence[Unneeded], group: GroupState, now_ns: int
 ) -> tuple[list[Unneeded], list[Unneeded]]:
-    """The nodes of one group that may go now, empty ones before those that must be drained."""
+    """Return the removable empty nodes and nodes to drain of one group. Empty nodes take precedence."""
     gone: list[Unneeded] = []
     counts = []
     for nodes in (empty, drain):

@@ -1,7 +1,7 @@
-"""The nodes that an estimate tries pods on, with the filters that it goes by: the scalar rule. Pure.
+"""Scalar cluster snapshot for the reference estimator.
 
-Filters in the order of kube-scheduler's default profile: host ports, then cpu, memory and pods,
-then topology spread. Scores play no part: the first node that fits takes the pod.
+Filters run in the order of kube-scheduler's default profile: host ports, then CPU, memory and pod count, then topology
+spread. There is no scoring: a pod goes to the first node that fits.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ class TopologySpread:
 
     def __post_init__(self) -> None:
         if self.max_skew < 1 or self.min_domains < 1:
-            raise InputError(f"{self}: wanted a max skew and min domains of 1 or more")
+            raise InputError(f"{self}: expected max_skew and min_domains of 1 or more")
 
 
 @dataclass(frozen=True)
 class PodShape:
-    """What of a pod an estimate looks at."""
+    """The properties of a pod that an estimate depends on."""
 
     cpu_milli: int = 0
     memory_bytes: int = 0
@@ -40,7 +40,7 @@ class PodShape:
     spread: tuple[TopologySpread, ...] = ()
 
     def spreads_over(self, topology_key: str) -> bool:
-        """Whether it is spread over this key's domains, be it only if possible: upstream doesn't ask."""
+        """Return whether any spread constraint uses this key. As upstream, soft constraints count too."""
         return any(one.topology_key == topology_key for one in self.spread)
 
     @property
@@ -50,7 +50,7 @@ class PodShape:
 
 @dataclass(frozen=True)
 class NodeShape:
-    """A node's allocatable, or a template's."""
+    """The allocatable resources and labels of a node or node template."""
 
     cpu_milli: int
     memory_bytes: int
@@ -60,7 +60,7 @@ class NodeShape:
 
 @dataclass
 class _Held:
-    """What the pods on a node hold."""
+    """The resources and host ports that the pods on a node use."""
 
     pods: int = 0
     cpu_milli: int = 0
@@ -69,9 +69,9 @@ class _Held:
 
 
 class Snapshot:
-    """Nodes in the order they were added, and what was placed on them.
+    """Nodes in insertion order, and the pods placed on them.
 
-    A workload is told by its number: pods of one are equal, and spread among themselves.
+    A workload is identified by its index. Its pods are equivalent, and their spread constraints select each other.
     """
 
     def __init__(self) -> None:
@@ -82,13 +82,13 @@ class Snapshot:
 
     @property
     def nodes(self) -> list[str]:
-        """The nodes' names."""
+        """The node names."""
         return list(self._shapes)
 
     def add(self, name: str, shape: NodeShape) -> None:
-        """Add an empty node; its hostname is its name. Raises InputError if there is one of that name."""
+        """Add an empty node whose hostname is `name`. Raises InputError if the name is taken."""
         if name in self._shapes:
-            raise InputError(f"the snapshot has a node {name!r} already")
+            raise InputError(f"the snapshot already has a node named {name!r}")
         self._shapes[name] = NodeShape(
             shape.cpu_milli, shape.memory_bytes, shape.max_pods, {**shape.labels, HOSTNAME: name}
         )
@@ -97,7 +97,7 @@ class Snapshot:
             self._domains.setdefault(key, Counter())[value] += 1
 
     def refusal(self, pod: PodShape, workload: int, node: str) -> str:
-        """Which filter refuses the pod: NodePorts, NodeResourcesFit, PodTopologySpread; "" for none."""
+        """Return the first filter that rejects the pod: NodePorts, NodeResourcesFit, PodTopologySpread or ""."""
         shape, held = self._shapes[node], self._held[node]
         if not held.ports.isdisjoint(pod.host_ports):
             return "NodePorts"
@@ -111,7 +111,7 @@ class Snapshot:
         return "" if spread else "PodTopologySpread"
 
     def place(self, pod: PodShape, workload: int, node: str) -> None:
-        """Put the pod on the node, whatever the filters say."""
+        """Place the pod on the node without running the filters."""
         held = self._held[node]
         held.pods += 1
         held.cpu_milli += pod.cpu_milli
@@ -121,7 +121,7 @@ class Snapshot:
             self._counts.setdefault((workload, key), Counter())[value] += 1
 
     def _spread_holds(self, one: TopologySpread, workload: int, node: str) -> bool:
-        """count of the node's domain + 1 - least count of a domain <= max skew; least is 0 with too few domains."""
+        """Check domain count + 1 - minimum count <= max_skew. The minimum is 0 below min_domains."""
         domain = self._shapes[node].labels.get(one.topology_key)
         if domain is None:
             return False

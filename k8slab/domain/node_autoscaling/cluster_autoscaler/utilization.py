@@ -1,7 +1,7 @@
-"""How full a node is, as scaling down sees it. Pure.
+"""Node utilization, as scale-down computes it.
 
-After simulator/utilization/info.go: requests over allocatable, the larger of cpu and memory; of
-a node with GPUs, its GPUs alone.
+Follows simulator/utilization/info.go: utilization is requests / allocatable, and the larger of CPU and memory counts.
+On a GPU node only GPUs count. The functions are reference implementations of `kernels.scale_down.utilization`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ GPU: Final = "gpu"
 
 @dataclass(frozen=True)
 class InitContainer:
-    """Its requests; restart policy Always makes it a sidecar."""
+    """The requests of an init container. Restart policy Always makes it a sidecar."""
 
     requests: Mapping[str, int]
     restart_always: bool = False
@@ -30,8 +30,8 @@ class InitContainer:
 class NodePod:
     """A pod on the node.
 
-    requests  : of its containers together
-    deleted_ns: when its deletion was asked for, None if it wasn't
+    requests   : the sum over its containers
+    deleted_ns : its deletion timestamp, or None
     """
 
     requests: Mapping[str, int] = field(default_factory=dict)
@@ -42,7 +42,10 @@ class NodePod:
     grace_seconds: int = 30
 
     def request(self, resource: str) -> int:
-        """What it needs at once: its containers and sidecars, or an init container and the sidecars before it."""
+        """Return the effective request.
+
+        This is the larger of all containers plus sidecars, and any init container plus the sidecars before it.
+        """
         sidecars = peak = 0
         for init in self.init_containers:
             amount = init.requests.get(resource, 0)
@@ -53,7 +56,7 @@ class NodePod:
         return max(peak, sidecars + self.requests.get(resource, 0))
 
     def long_terminating(self, now_ns: int) -> bool:
-        """Whether it should be gone since half a minute and more."""
+        """Return whether the pod's grace period ended more than 30 s ago."""
         if self.deleted_ns is None:
             return False
         return self.deleted_ns + self.grace_seconds * SECOND_NS + LONG_TERMINATING_NS < now_ns
@@ -61,7 +64,7 @@ class NodePod:
 
 @dataclass(frozen=True)
 class Skipped:
-    """Which pods count neither as used nor as capacity: --ignore-{daemonsets,mirror-pods}-utilization."""
+    """Pods excluded from both usage and capacity: --ignore-{daemonsets,mirror-pods}-utilization."""
 
     daemon_sets: bool = False
     mirrors: bool = False
@@ -72,7 +75,7 @@ class Skipped:
 
 @dataclass(frozen=True)
 class Utilization:
-    """The share that decides, and of which resources it is the largest."""
+    """A node's overall utilization, which is the maximum of the per-resource values."""
 
     utilization: float
     by_resource: Mapping[str, float]
@@ -81,12 +84,12 @@ class Utilization:
 def node_utilization(
     allocatable: Mapping[str, int], pods: Iterable[NodePod], skipped: Skipped, now_ns: int, *, has_gpu: bool = False
 ) -> Utilization:
-    """The node's utilization; a GPU that is announced and not allocatable yet counts as idle.
+    """Return the node's utilization. A GPU that is labeled but not allocatable yet counts as idle.
 
-    allocatable : "cpu" in milli, "memory" in bytes, "gpu"
-    has_gpu     : a label says that it has GPUs; one with allocatable GPUs has them without, too
+    allocatable : "cpu" in millicores, "memory" in bytes, "gpu" in devices
+    has_gpu     : whether the node has a GPU label; a node with allocatable GPUs is a GPU node without it
 
-    Raises InputError if cpu or memory isn't allocatable, or is 0.
+    Raises InputError if allocatable CPU or memory is missing or 0.
     """
     on_node = list(pods)
     if has_gpu or allocatable.get(GPU):
@@ -102,10 +105,10 @@ def node_utilization(
 def resource_utilization(
     allocatable: Mapping[str, int], pods: Iterable[NodePod], resource: str, skipped: Skipped, now_ns: int
 ) -> float:
-    """Requests / allocatable of one resource; what skipped pods request is taken from both."""
+    """Return requests / allocatable for one resource. Ignored pods are subtracted from both."""
     capacity = allocatable.get(resource, 0)
     if capacity == 0:
-        raise InputError(f"a node has no allocatable {resource}; its utilization can't be told")
+        raise InputError(f"cannot compute utilization: the node has no allocatable {resource}")
     used = 0
     for pod in pods:
         if skipped.takes(pod):

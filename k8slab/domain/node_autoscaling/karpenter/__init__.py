@@ -1,1 +1,1 @@
-"""Karpenter's rules: batches, budgets and their schedules, what a disruption costs and is worth, what may go."""
+"""Karpenter's rules: batching, disruption budgets and costs, consolidation and preference relaxation."""

@@ -1,4 +1,4 @@
-"""When pods that wait are looked at together. Pure; times in ns."""
+"""The window in which Karpenter batches pending pods. Times are in ns."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ MOST_NS: Final = 10 * SECOND_NS
 
 
 class BatchWindow:
-    """Opened by the first pod, closed after `idle_ns` without another or `most_ns` in all.
+    """A window that opens with the first pod, and closes after `idle_ns` without a pod or after `max_ns` in total.
 
-    opened_ns : None while it isn't open     last_ns : when it was last triggered
+    opened_ns : when the window opened, or None if it is closed
+    last_ns   : when it was last triggered
 
-    >>> window = BatchWindow(idle_ns=1, most_ns=10)
+    >>> window = BatchWindow(1, 10)
     >>> window.trigger(5)
     >>> window.closes_ns
     6
@@ -25,8 +26,8 @@ class BatchWindow:
     def __init__(self, idle_ns: int = IDLE_NS, most_ns: int = MOST_NS) -> None:
         if not 0 <= idle_ns <= most_ns:
             raise InputError(
-                f"a batch waits {idle_ns:,} ns for another pod and {most_ns:,} ns in all; "
-                "wanted 0 or more, and the first no longer than the other"
+                f"batch idle duration is {idle_ns:,} ns and maximum duration is {most_ns:,} ns; "
+                "expected 0 <= idle duration <= maximum duration"
             )
         self._idle_ns = idle_ns
         self._most_ns = most_ns
@@ -35,17 +36,17 @@ class BatchWindow:
 
     @property
     def closes_ns(self) -> int | None:
-        """When, if no other pod comes; None while it isn't open."""
+        """When the window closes unless it is triggered again, or None if it is closed."""
         if self.opened_ns is None:
             return None
         return min(self.last_ns + self._idle_ns, self.opened_ns + self._most_ns)
 
     def trigger(self, now_ns: int) -> None:
-        """A pod has come, or one looks for a node again."""
+        """Open or extend the window for a new or retried pending pod."""
         if self.opened_ns is None:
             self.opened_ns = now_ns
         self.last_ns = now_ns
 
     def close(self) -> None:
-        """The pods are looked at now; the next one opens it anew."""
+        """Close the window. The next trigger opens a new one."""
         self.opened_ns = None

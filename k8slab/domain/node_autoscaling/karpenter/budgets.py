@@ -1,7 +1,4 @@
-"""How many nodes of a pool may be disrupted at once. Pure.
-
-After Karpenter's NodePool disruption budgets.
-"""
+"""Karpenter's NodePool disruption budgets, which limit how many nodes are disrupted at once."""
 
 from __future__ import annotations
 
@@ -20,11 +17,11 @@ UNLIMITED: Final = 2**31 - 1
 
 @dataclass(frozen=True)
 class NodeBudget:
-    """One entry of a pool's budgets; the field names are the API's.
+    """One disruption budget of a node pool. Field names match the NodePool API.
 
-    nodes    : "10" or "10%"
-    reasons  : what it holds for, None for everything
-    schedule : cron in UTC; None with `duration` is always
+    nodes    : a count such as "10", or a percentage such as "10%"
+    reasons  : the disruption reasons that it applies to, or None for all
+    schedule : a cron schedule in UTC; without `schedule` and `duration` the budget is always active
     """
 
     nodes: str = "10%"
@@ -34,14 +31,17 @@ class NodeBudget:
 
     def __post_init__(self) -> None:
         if (self.schedule is None) != (self.duration is None):
-            raise InputError(f"a budget of {self.nodes!r} nodes has a schedule or a duration; wanted both or neither")
+            raise InputError(f"budget of {self.nodes!r} nodes: expected both schedule and duration, or neither")
 
     def is_active(self, now: datetime) -> bool:
-        """Whether a hit of its schedule lies in (now - duration, now]. Raises InputError for a bad schedule."""
+        """Return whether the schedule fires in (now - duration, now]. Raises InputError if it is invalid."""
         return self.active_until(now)[0]
 
     def active_until(self, now: datetime) -> tuple[bool, datetime | None]:
-        """Whether it is active, and until when at least that stays so; None for ever. Raises as `is_active`."""
+        """Return whether the budget is active, and the earliest time that this can change (None for never).
+
+        Raises InputError if the schedule is invalid.
+        """
         if self.schedule is None or self.duration is None:
             return True, None
         hit = Cron.parse(self.schedule).next_after(now - self.duration)
@@ -50,27 +50,30 @@ class NodeBudget:
         return (True, hit + self.duration) if hit <= now else (False, hit)
 
     def allowed(self, nodes: int) -> int:
-        """How many of so many nodes it allows, a percentage rounded up. Raises InputError for bad `nodes`."""
+        """Return the allowed disruptions among `nodes` nodes. A percentage is rounded up.
+
+        Raises InputError if `self.nodes` is invalid.
+        """
         return scaled_value(int(self.nodes) if _is_whole(self.nodes) else self.nodes, nodes, round_up=True)
 
 
 @dataclass(frozen=True)
 class ActiveBudget:
-    """A budget, and whether it holds now."""
+    """A budget, and whether it is currently active."""
 
     budget: NodeBudget
     active: bool = True
 
     def allowed(self, nodes: int) -> int:
-        """How many nodes it allows; no limit while it isn't active. Raises InputError."""
+        """Return the allowed disruptions, or UNLIMITED if inactive. Raises InputError if invalid."""
         return self.budget.allowed(nodes) if self.active else UNLIMITED
 
 
 def allowed_for(reason: str, budgets: Iterable[ActiveBudget], nodes: int) -> int:
-    """How many of a pool's initialized nodes may be disrupted for a reason: the least of the budgets that hold for it.
+    """Return how many of a pool's initialized nodes may be disrupted for a reason.
 
-    An active budget that can't be read allows none, whatever reasons it is for. Nodes already
-    being disrupted, and those not ready, are for the caller to take off.
+    The result is the minimum over the budgets that apply. An invalid active budget allows no disruption, whatever its
+    reasons are. The caller subtracts nodes that are already being disrupted or are not ready.
     """
     least = UNLIMITED
     for one in budgets:

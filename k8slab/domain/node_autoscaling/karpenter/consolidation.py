@@ -1,6 +1,6 @@
-"""Which nodes Karpenter tries to do without, in which order, and what may replace them. Pure.
+"""The order of consolidation candidates, and the rules for their replacements.
 
-After its disruption package: single-node and multi-node consolidation.
+Follows single-node and multi-node consolidation in Karpenter's disruption package.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.units import counted
 
 T = TypeVar("T")
-# Nodes that one multi-node consolidation takes at the most.
+# The maximum number of nodes in one multi-node consolidation.
 MOST_NODES: Final = 100
-# Spot to spot, one node: as many cheaper types there must be, and from so many it is launched.
+# Single-node spot-to-spot consolidation needs this many cheaper instance types, and launches from this many.
 SPOT_TYPES: Final = 15
 SPOT: Final = "spot"
 
 
 def candidate_order(price: Floats, cost: Floats) -> Ints:
-    """int64[N]: the candidates by price over disruption cost, largest first; equal ones as they stand.
+    """Return candidate indices, int64[N], by decreasing price / disruption cost. The sort is stable.
 
     >>> candidate_order(np.array([1.0, 3.0, 2.0]), np.array([1.0, 6.0, 1.0])).tolist()
     [2, 0, 1]
@@ -31,7 +31,7 @@ def candidate_order(price: Floats, cost: Floats) -> Ints:
 
 
 def interleaved(pool: Ints) -> Ints:
-    """int64[N]: each pool's first candidate, then each one's second, ...; pools in the order they come first.
+    """Return candidate indices, int64[N], round-robin by pool: each pool's first candidate, then each second, etc.
 
     >>> interleaved(np.array([4, 4, 7, 4, 7])).tolist()
     [0, 2, 1, 4, 3]
@@ -40,7 +40,7 @@ def interleaved(pool: Ints) -> Ints:
 
 
 def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
-    """bool[N]: the first candidates of each pool, as many as may be disrupted. allowed : by pool
+    """Return a mask, bool[N], of the first `allowed[p]` candidates of each pool p.
 
     >>> within_budgets(np.array([0, 0, 1, 0]), {0: 2, 1: 0}).tolist()
     [True, True, False, False]
@@ -51,7 +51,7 @@ def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
 
 
 def _turns(pool: Ints) -> Ints:
-    """int64[N]: how many of its pool come before each."""
+    """Return each candidate's position within its pool, int64[N]."""
     turn = np.empty(len(pool), dtype=np.int64)
     for number in range(pool.max(initial=-1) + 1):
         (mine,) = (pool == number).nonzero()
@@ -60,10 +60,10 @@ def _turns(pool: Ints) -> Ints:
 
 
 def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
-    """What comes of the largest prefix of 2 to `count` candidates that a binary search finds to work.
+    """Binary-search for the longest prefix of 2 to `count` candidates that succeeds, and return its result.
 
-    attempt : prefix's length -> what to do, None if it doesn't work. That shorter ones of a prefix that works do,
-              too, is taken for granted, as upstream does
+    `attempt` takes a prefix length and returns a result, or None on failure. As upstream, the search assumes that if a
+    prefix succeeds, so do all shorter ones.
 
     >>> largest_prefix(9, lambda length: length if length <= 6 else None)
     6
@@ -71,7 +71,7 @@ def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
     best = None
     low, high = 2, count
     while low <= high:
-        # Of indices, as upstream: the last of the prefix lies half-way.
+        # As upstream, bisect on the index of the prefix's last candidate and not on its length.
         middle = (low - 1 + high - 1) // 2 + 1
         found = attempt(middle)
         if found is None:
@@ -82,13 +82,16 @@ def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
 
 
 def cheaper_options(options: Mask, price: Floats, kind: Ints, gone_kind: Ints, gone_price: Floats) -> Mask:
-    """bool[G]: the options that replace nodes at a profit.
+    """Return the launch options, bool[G], that are cheaper than the nodes that they replace.
 
-    options : bool[G]   what could hold the pods     price : float64[G]     kind : int64[G] their types
-    gone_kind, gone_price : [N] of the nodes that would go
+    options       : bool[G]     options that can hold the pods
+    price         : float64[G]  price of each option
+    kind          : int64[G]    instance type of each option
+    removed_kind  : int64[N]    instance type of each replaced node
+    removed_price : float64[N]  price of each replaced node
 
-    Strictly cheaper than these together. Of several nodes, and if a replacement could be of the type of one of them:
-    cheaper than the cheapest such node, for else keeping that one would do.
+    An option must be strictly cheaper than all replaced nodes together. If several nodes are replaced and an option
+    has the type of one of them, options must be cheaper than the cheapest such node, because keeping it would suffice.
     """
     limit = float(gone_price.sum())
     if len(gone_kind) > 1:
@@ -99,13 +102,15 @@ def cheaper_options(options: Mask, price: Floats, kind: Ints, gone_kind: Ints, g
 
 
 def spot_options(options: Mask, price: Floats, spot: Mask, gone_spot: Mask, *, spot_to_spot: bool) -> tuple[Mask, str]:
-    """bool[G] of what is left by the rules about spot capacity, and why nothing is.
+    """Apply the spot-to-spot rules. Return the remaining options, bool[G], and a reason if none remain.
 
-    options : bool[G] cheaper ones, see `cheaper_options`     spot : bool[G]     gone_spot : bool[N]
-    spot_to_spot : the feature gate
+    options      : bool[G]  result of `cheaper_options`
+    spot         : bool[G]  whether each option is spot capacity
+    removed_spot : bool[N]  whether each replaced node is spot capacity
+    spot_to_spot : the SpotToSpotConsolidation feature gate
 
-    Nodes that are all spot are replaced by spot through the gate alone; a single one only where there are 15 cheaper
-    ones, from which it is launched, as a race to the cheapest would have it interrupted soon.
+    Spot may replace nodes that are all spot only if the gate is enabled. A single node also needs 15 cheaper spot
+    options and launches from the cheapest 15, because always moving to the cheapest type leads to early interruptions.
     """
     if not gone_spot.all() or not (options & spot).any():
         return options, ""

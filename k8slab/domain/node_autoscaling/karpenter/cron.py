@@ -1,7 +1,7 @@
-"""Cron schedules in UTC, five fields or a descriptor. Pure.
+"""Cron schedules in UTC, given as five fields or a descriptor such as "@daily".
 
-The grammar of github.com/robfig/cron's ParseStandard, which Karpenter uses: names of months and
-days, ranges, steps; a day matches if both its fields do, or either one where neither is "*".
+The grammar is that of ParseStandard in github.com/robfig/cron, which Karpenter uses: month and day names, ranges and
+steps. If neither day field is "*", a day must match one of them. Otherwise it must match both.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _DESCRIPTORS: Final = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-# (name, least, most, names of values)
+# (field name, minimum, maximum, named values)
 _FIELDS: Final[tuple[tuple[str, int, int, dict[str, int]], ...]] = (
     ("minute", 0, 59, {}),
     ("hour", 0, 23, {}),
@@ -31,13 +31,13 @@ _FIELDS: Final[tuple[tuple[str, int, int, dict[str, int]], ...]] = (
     ("month", 1, 12, {name: number for number, name in enumerate(_MONTHS, 1)}),
     ("day of week", 0, 6, {name: number for number, name in enumerate(_DAYS)}),
 )
-# Every day of every month falls on every weekday within so many years (a 29 February on a given weekday: 40).
+# Every date falls on every weekday within this horizon. The worst case, February 29, takes 40 years.
 _HORIZON_DAYS: Final = 41 * 366
 
 
 @dataclass(frozen=True)
 class Cron:
-    """Which minutes a schedule hits."""
+    """A parsed schedule: the values that each field matches."""
 
     minutes: frozenset[int]
     hours: frozenset[int]
@@ -48,7 +48,7 @@ class Cron:
 
     @classmethod
     def parse(cls, text: str) -> Cron:
-        """Read a schedule. Raises InputError that names the field.
+        """Parse a schedule. Raises InputError, which names the invalid field.
 
         >>> Cron.parse("*/20 9-17 * * mon-fri").minutes == {0, 20, 40}
         True
@@ -57,14 +57,14 @@ class Cron:
         if len(fields) != len(_FIELDS):
             raise InputError(
                 f"schedule {text!r}: found {len(fields)} fields; "
-                'wanted five ("0 9 * * mon-fri") or a descriptor ("@daily")'
+                'expected five ("0 9 * * mon-fri") or a descriptor ("@daily")'
             )
         sets = [_field(field, text, *grammar) for field, grammar in zip(fields, _FIELDS, strict=True)]
         minutes, hours, days, months, weekdays = sets
         return cls(minutes, hours, days, months, weekdays, not (_is_star(fields[2]) or _is_star(fields[4])))
 
     def next_after(self, moment: datetime) -> datetime | None:
-        """The first hit later than this moment; None for a day that no calendar has."""
+        """Return the first activation after `moment`, or None if the date never occurs (February 30)."""
         start = moment.replace(second=0, microsecond=0) + timedelta(minutes=1)
         day = start.replace(hour=0, minute=0)
         for _ in range(_HORIZON_DAYS):
@@ -96,7 +96,7 @@ def _field(text: str, schedule: str, name: str, least: int, most: int, names: di
 
 
 def _is_star(field: str) -> bool:
-    """Whether a day field leaves the choice to the other one; "*/2" doesn't."""
+    """Return whether a day field is unrestricted. "*/2" counts as restricted."""
     parts = [part.partition("/") for part in field.split(",")]
     return any(values.partition("-")[0] in ("*", "?") and (not step or int(step) == 1) for values, _, step in parts)
 
@@ -106,13 +106,15 @@ def _part(part: str, where: str, least: int, most: int, names: dict[str, int]) -
     first_text, dash, last_text = values.partition("-")
     step = _number(step_text, where, {}) if slash else 1
     if first_text in ("*", "?"):
-        first, last = least, most  # whatever a "-" says after it
+        first, last = least, most  # Any "-" suffix is ignored.
     else:
         first = _number(first_text, where, names)
-        # "5/15" is from 5 on, every 15.
+        # "5/15" means every 15, starting at 5.
         last = _number(last_text, where, names) if dash else most if slash else first
     if not least <= first <= last <= most or step < 1:
-        raise InputError(f"{where}: {part!r} is out of order or of range; wanted {least} to {most}, steps of 1 or more")
+        raise InputError(
+            f"{where}: {part!r} is reversed or out of range; expected {least} to {most} and a step of 1 or more"
+        )
     return set(range(first, last + 1, step))
 
 
@@ -120,5 +122,5 @@ def _number(text: str, where: str, names: dict[str, int]) -> int:
     if text.lower() in names:
         return names[text.lower()]
     if not (text.isascii() and text.isdigit()):
-        raise InputError(f"{where}: {text!r} is no number{' or name' if names else ''}")
+        raise InputError(f"{where}: {text!r} is not a number{' or name' if names else ''}")
     return int(text)

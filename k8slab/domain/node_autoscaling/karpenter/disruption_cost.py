@@ -1,7 +1,4 @@
-"""What disrupting a node costs its pods, and whether a move is worth it. Pure.
-
-After Karpenter's disruption package: eviction cost, and the Balanced policy's score.
-"""
+"""Pod eviction cost and the score of the Balanced consolidation policy, from Karpenter's disruption package."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ BALANCED_K: Final = 2.0
 
 
 def eviction_cost(deletion_cost: int = 0, priority: int = 0) -> float:
-    """A pod's: 1 + deletion cost / 2^27 + priority / 2^25, between -10 and 10.
+    """Return a pod's eviction cost: 1 + deletion cost / 2^27 + priority / 2^25, clamped to [-10, 10].
 
     >>> eviction_cost(), eviction_cost(deletion_cost=2**27), eviction_cost(priority=-(2**31))
     (1.0, 2.0, -10.0)
@@ -27,7 +24,7 @@ def eviction_cost(deletion_cost: int = 0, priority: int = 0) -> float:
 
 @dataclass(frozen=True)
 class Move:
-    """What disrupting some nodes saves and costs, and what their whole pool costs."""
+    """The savings and disruption cost of a consolidation, and the totals of its node pool."""
 
     savings: float
     disruption_cost: float
@@ -36,9 +33,9 @@ class Move:
 
 
 def balanced_score(move: Move) -> float:
-    """The share of the pool's price that is saved, by the share of its disruption that it costs.
+    """Return the fraction of the pool's price saved, divided by the fraction of its disruption cost.
 
-    No savings are worth nothing; savings that disturb nobody are worth anything.
+    The score is 0 without savings, and infinite for savings without a disruption cost.
     """
     if move.savings <= 0 or move.pool_total_cost <= 0:
         return 0.0
@@ -49,7 +46,7 @@ def balanced_score(move: Move) -> float:
 
 
 def approves(move: Move, k: float = BALANCED_K) -> bool:
-    """Whether the Balanced policy makes the move: its score is at least 1 / k."""
+    """Return whether the Balanced policy accepts the move, which requires a score of at least 1 / k."""
     if k <= 0:
-        raise InputError(f"k {k!r} of the Balanced policy; wanted more than 0")
+        raise InputError(f"Balanced policy: k={k!r}; expected more than 0")
     return balanced_score(move) >= 1 / k

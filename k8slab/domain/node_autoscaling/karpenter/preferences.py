@@ -1,4 +1,4 @@
-"""What Karpenter makes of a pod's preferences: rules, as long as some node keeps them. Pure."""
+"""Karpenter's preference relaxation: preferences start as requirements, and are dropped until the pod fits."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ T = TypeVar("T")
 
 
 class Relaxing(NamedTuple):
-    """What is a rule at first, and is given up for a pod that fits nowhere.
+    """The soft constraints that start as requirements and are relaxed if a pod does not fit.
 
-    wishes : all that pods prefer; False for upstream's preference policy Ignore
-    taints : PreferNoSchedule taints; False where they are never given up, as no node pool has one
+    preferences : all pod preferences; False for upstream's preference policy Ignore
+    taints      : PreferNoSchedule taints; False if no node pool has one, in which case they are never relaxed
     """
 
     wishes: bool
@@ -26,16 +26,16 @@ class Relaxing(NamedTuple):
 
     @classmethod
     def of(cls, taints: Iterable[Taints], *, wishes: bool) -> Relaxing:
-        """taints : of what the node pools launch"""
+        """Create the policy from the taints of the nodes that the node pools can launch."""
         return cls(wishes, bool(disliked(taints)))
 
 
 class Wishes(NamedTuple):
-    """What a place must be like.
+    """A pod's requirements at one relaxation step.
 
-    specs  : the pod with preferences about other pods as its rules; a place must suit it by each of these
-    terms  : a node must match each of these
-    avoids : no PreferNoSchedule taint but those that the pod tolerates
+    specs        : copies of the pod spec with inter-pod preferences made required; a node must satisfy each
+    terms        : node selector terms; a node must match each
+    avoid_taints : whether untolerated PreferNoSchedule taints exclude a node
     """
 
     specs: tuple[PodSpec, ...]
@@ -43,21 +43,22 @@ class Wishes(NamedTuple):
     avoids: bool = False
 
 
-# A workload of many pods has few specs.
+# Even a large workload has few distinct specs.
 @lru_cache(maxsize=1024)
 def relaxations(spec: PodSpec, relaxing: Relaxing) -> tuple[Wishes, ...]:
-    """All that a pod wants, then one thing less each time, at last only what it must have.
+    """Return the relaxation steps of a pod, from all of its preferences down to only its hard requirements.
 
-    The order is that of Karpenter's preferences.go: first required node terms, all but the last, then preferred pod
-    affinity, anti-affinity, node affinity, ScheduleAnyway constraints, and PreferNoSchedule taints. Of one kind of
-    preferred terms the heaviest goes first; for constraints see `_in_turn`.
-    Of node terms, required or preferred, the first that is left counts alone, as "zone a, or else b" can't be had at
-    once.
+    The order follows Karpenter's preferences.go: required node terms except the last, then preferred pod affinity,
+    anti-affinity, node affinity, ScheduleAnyway constraints and PreferNoSchedule taints. Within each kind, the term
+    with the highest weight is dropped first. See `_in_turn` for the order of spread constraints.
+
+    Only the first remaining required node term and the first remaining preferred one apply, because alternatives such
+    as "zone a, or else zone b" cannot hold together.
 
     >>> from k8slab.domain.pod_spec import Requirement
     >>> a, b = (NodeTerm((Requirement("zone", "In", (zone,)),)) for zone in "ab")
-    >>> wishes = relaxations(PodSpec(node_preferred=((1, a), (9, b))), Relaxing(wishes=True, taints=False))
-    >>> [one.terms for one in wishes] == [(b,), (a,), ()]
+    >>> steps = relaxations(PodSpec(node_preferred=((1, a), (9, b))), Relaxing(True, taints=False))
+    >>> [step.terms for step in steps] == [(b,), (a,), ()]
     True
     """
     required = list(spec.node_required or ())
@@ -67,13 +68,13 @@ def relaxations(spec: PodSpec, relaxing: Relaxing) -> tuple[Wishes, ...]:
     nodes, soft = _heaviest_first(wished.node_preferred), _in_turn(wished.spread)
     steps = []
     while True:
-        # Constraints look at the nodes alone that the pod may use.
+        # Spread constraints count only the nodes that the pod may use.
         ruled = replace(spec, node_required=tuple(required)) if several and spec.spread else spec
-        # Each by itself: the first of its app may go anywhere, whatever else it wants to be near.
+        # One spec per term, so that the exception for the first pod of a self-affine group applies to each term.
         company = [replace(ruled, affinity=(term,)) for term in near]
         spread = tuple(replace(one, hard=one.hard or place in soft) for place, one in enumerate(spec.spread))
         ruled = replace(ruled, anti_affinity=(*spec.anti_affinity, *far), spread=spread)
-        # Of a preferred term upstream reads the labels alone, and one without any prefers nothing.
+        # Upstream reads only the label expressions of a preferred term, and ignores a term that has none.
         liked = [NodeTerm(term.expressions) for term in nodes[:1] if term.expressions]
         steps.append(Wishes((ruled, *company), (*required[: int(several)], *liked), relaxing.taints))
         left = (required if len(required) > 1 else None) or near or far or nodes or soft
@@ -90,7 +91,9 @@ def _heaviest_first(terms: Iterable[tuple[int, T]]) -> list[T]:
 
 
 def _in_turn(spread: Sequence[SpreadConstraint]) -> list[int]:
-    """The places of ScheduleAnyway constraints as they are given up: the first there is, whose place the last takes.
+    """Return the indices of the ScheduleAnyway constraints in relaxation order.
+
+    Each step removes the first soft constraint and moves the last constraint into its position.
 
     >>> soft, hard = (SpreadConstraint("zone", 1, hard, ()) for hard in (False, True))
     >>> _in_turn([soft, hard, soft, soft])
