@@ -1,4 +1,9 @@
-"""cluster-autoscaler as a loop: it asks for nodes for pods that wait, and gives back those that nobody needs."""
+"""The cluster-autoscaler controller, which adds nodes for pending pods and removes unneeded nodes.
+
+During a fast-forward interval, scans are either skipped, because they provably have no effect, or deferred. Deferred
+scans are replayed from the journal when the interval ends, which is before any node that they request can join and
+before any node is due for deletion. Results are the same as in a step-by-step run.
+"""
 
 from __future__ import annotations
 
@@ -30,22 +35,24 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import filters_only
 from k8slab.units import counted
 
-# Pods' ends are foreseen for so many scans: more would be put back if the first of them isn't for nothing.
+# The maximum number of scans in one fast-forward interval. Pod completions are prepared for the whole interval, so a
+# longer one wastes more work when an early scan ends it.
 _ROUNDS_AHEAD: Final = 48
 
 
 @dataclass(frozen=True)
 class AutoscalerConfig:
-    """Flags of the loop; the rest is in ScaleUpLimits and ScaleDownRules.
+    """Controller flags. `ScaleUpLimits` and `ScaleDownRules` hold the others.
 
-    scan_ns              : how often it looks
-    new_pod_delay_ns     : pods that came less long ago are passed over
-    scoring              : try pods as the scheduler would place them, by its scores, not by first fit
-    delay_after_add_ns, delay_after_failure_ns, delay_after_delete_ns : no scaling down for so long after these; a
-                           deletion counts from its start
-    provision_ns         : a node that isn't there after so long has failed
-    max_unready_percent, ok_unready : it halts while more nodes than both are unready; a group of which more are
-                           doesn't grow
+    scan_ns                : interval between scans
+    new_pod_delay_ns       : pods younger than this do not trigger a scale-up
+    scoring                : simulate scheduling with the policy's scores instead of first fit
+    delay_after_add_ns     : scale-down cooldown after a scale-up
+    delay_after_failure_ns : scale-down cooldown after a failed scale-down
+    delay_after_delete_ns  : scale-down cooldown from the start of a deletion
+    provision_ns           : a requested node that has not joined after this time has failed
+    max_unready_percent, ok_unready : the autoscaler halts while the cluster's unready nodes exceed both limits, and
+                             does not scale up a group whose unready nodes exceed both
     """
 
     scan_ns: int = 10 * SECOND_NS
@@ -64,13 +71,13 @@ class AutoscalerConfig:
 
 
 class ClusterAutoscaler:
-    """Keeps node groups as large as the pods need.
+    """Resizes node groups to fit the pods.
 
-    waiting : gives int64[], the pods that found no node
-    choose  : the expanders' choice among options, None for none
+    unschedulable : returns the unschedulable pods, int64[n]
+    expander      : returns the chosen expansion option, or None
 
-    It is woken by its period alone; a pod that no group can help is told of once, as the event
-    NotTriggerScaleUp, and asks for no node.
+    Scans are periodic: pod and node events do not trigger them. A pod that no group can run does not cause a scale-up,
+    and gets one NotTriggerScaleUp event per distinct reason.
     """
 
     rank: int = Rank.AUTOSCALING
@@ -113,27 +120,27 @@ class ClusterAutoscaler:
         )
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
         self._told: dict[int, str] = {}
-        # By group: how many nodes were asked for and neither came nor failed when that was last seen.
+        # By group: requested nodes that had neither joined nor failed at the last check.
         self._asked: dict[int, int] = {}
         self._no_down_before_ns = 0
         self._halted = False
-        # Whether nothing was done since it last looked for nodes that nobody needs; whether those looks can wait.
+        # Whether the state is unchanged since unneeded nodes were last computed, and whether scans are deferred.
         self._is_as_seen = self._looks_later = False
         self._arrears = NO_ARREARS
 
     @property
     def unneeded(self) -> dict[str, int]:
-        """Nodes that could go, and since when."""
+        """The unneeded nodes by name, with the time since which each has been unneeded."""
         return {self._state.node_name(row): since_ns for row, since_ns in self._down.unneeded.items()}
 
     @property
     def nodes(self) -> int:
-        """How many there were at the scan that is being made."""
+        """The number of nodes at the time of the current scan."""
         return self._snapshot.counts().there
 
     @property
     def heeds_pods_on(self) -> list[int]:
-        """A node goes once it is empty."""
+        """The nodes being deleted. Their pods are watched so that each node is removed once it is empty."""
         return self._deletion.gone()
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -142,7 +149,10 @@ class ClusterAutoscaler:
         return tick_ns if deletion_ns is None else min(tick_ns, deletion_ns)
 
     def rounds(self, now_ns: int) -> Rounds | None:
-        """Its next scans, if they can be made afterwards, or are for nothing while nobody waits and no node is idle."""
+        """Return the schedule of the next scans if they can be deferred or skipped, and None otherwise.
+
+        A scan can be skipped while no pod is pending and no node is eligible for scale-down.
+        """
         self._catch_up()
         counts = self._snapshot.counts()
         if self._halted or self._too_many(counts.unready, counts.there):
@@ -155,14 +165,17 @@ class ClusterAutoscaler:
         self._looks_later = self._down.may_look_later
         if self._looks_later:
             return self._rounds_in_arrears(before_ns)
-        # The pods of a node that is being emptied may ask for another.
+        # The pods of a draining node may trigger a scale-up.
         if not self._is_as_seen or len(self._waiting()) or self._deletion.in_progress()[1]:
             return None
         idle = self._down.idle_at_most(self._up.sizes())
         return None if idle is None else Rounds(next_ns, every_ns, min(before_ns, self._down.tries_again_ns()), *idle)
 
     def _rounds_in_arrears(self, before_ns: int) -> Rounds | None:
-        """Until a node may go, all that comes of a scan is nodes that join later."""
+        """Return a schedule of deferred scans, or None if they cannot be deferred.
+
+        Until a node is due for deletion, the only effect of a scan is to request nodes that join later.
+        """
         next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
         kept_ns = max(next_ns, self._no_down_before_ns)
         if kept_ns < before_ns:
@@ -171,7 +184,8 @@ class ClusterAutoscaler:
             before_ns = min(before_ns, due_ns + (next_ns - due_ns) % every_ns)
         if before_ns <= next_ns:
             return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared)
-        # A group that grows beyond its minimum may shrink; one that comes whole asks for more than a node a pod.
+        # The scale-down cooldown caps the deferral, because a group that grows above its minimum may shrink again. An
+        # atomic group rules deferral out, because it can request more than one node per pod.
         boot_ns = np.minimum(self._provider.soonest_boots(), self._config.delay_after_add_ns)
         if not self._config.delay_after_add_ns or any(group.all_or_nothing for group in self._provider.groups):
             boot_ns = boot_ns[:0]
@@ -185,7 +199,7 @@ class ClusterAutoscaler:
         )  # fmt: skip
 
     def skip_rounds(self, before_ns: int) -> None:
-        """Those before this instant were for nothing, or are made now as they would have been."""
+        """Skip the scans before `before_ns`, or replay them if they were deferred."""
         self._deletion.pass_over(before_ns)
         skipped = range(self._ticks.next_ns, before_ns, self._ticks.period_ns)
         if not len(skipped):
@@ -209,12 +223,12 @@ class ClusterAutoscaler:
         self._finish_deletions(now_ns)
         if self._ticks.next_ns <= now_ns:
             self._ticks.take(now_ns)
-            # Nodes that went just now are no candidates.
+            # Nodes that were just deleted must not be candidates.
             self._catch_up()
             self._scan(now_ns)
 
     def _catch_up(self) -> None:
-        """Take note of what was done to the state."""
+        """Apply new journal events to the snapshot."""
         self._heed(self._snapshot.catch_up())
 
     def _heed(self, touched: Ints | None) -> None:
@@ -227,7 +241,7 @@ class ClusterAutoscaler:
             self._shrink(now_ns)
 
     def _survey(self, waiting: Ints, now_ns: int) -> bool:
-        """Ask for nodes, or else find out which nobody needs; whether some may go after that."""
+        """Scale up, or else update the unneeded nodes. Return whether scale-down may follow."""
         self._take_refusals(now_ns)
         counts = self._snapshot.counts()
         if self._is_halted(counts.unready, counts.there, now_ns):
@@ -240,18 +254,17 @@ class ClusterAutoscaler:
         return not plan.too_early
 
     def _look(self, now_ns: int, kept: Kept) -> None:
-        """Find out which nodes nobody needs."""
-        # Where nobody did anything since the last look, and nothing is to be tried again, all is as it was.
+        # The result is unchanged unless the state changed or an unremovable node is due for a recheck.
         if not self._is_as_seen or self._down.tries_again_ns() <= now_ns:
             self._down.look(now_ns, kept, self._up.sizes())
             self._is_as_seen = True
 
-    # -- growing ------------------------------------------------------------------------
+    # -- scale-up -----------------------------------------------------------------------
 
     def _take_refusals(self, now_ns: int) -> None:
         refusals = self._provider.take_refusals(now_ns - self._config.provision_ns, now_ns)
         self._forget_failures({refusal.group for refusal in refusals})
-        self._is_as_seen = self._is_as_seen and not refusals  # a group may be at its minimum again
+        self._is_as_seen = self._is_as_seen and not refusals  # A group may be at its minimum again.
         for refusal in refusals:
             group = self._provider.groups[refusal.group].name
             left = 0 if refusal.late else self._asked.get(refusal.group, 0) - refusal.count
@@ -261,7 +274,7 @@ class ClusterAutoscaler:
             self._tell("scale-up-failed", group, refusal.count, 0, refusal.reason + held, now_ns)
 
     def _forget_failures(self, failing: set[int]) -> None:
-        """A group all of whose nodes came has grown: the next failure is its first (upstream's updateScaleRequests)."""
+        """Reset the backoff of groups whose requested nodes all joined (upstream: updateScaleRequests)."""
         upcoming = self._snapshot.upcoming()
         for group in [one for one in self._asked if one not in failing and not upcoming[one]]:
             if self._asked.pop(group) > 0:
@@ -271,18 +284,18 @@ class ClusterAutoscaler:
         halted = self._too_many(unready, alive)
         if halted != self._halted:
             self._halted = halted
-            self._down.forget()  # nobody saw whether they were needed meanwhile
+            self._down.forget()  # Unneeded nodes are not tracked during a halt.
             self._is_as_seen = False
             self._tell("halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns)
         return halted
 
     def _too_many(self, unready: int, there: int) -> bool:
-        """Whether so many unready nodes, of those that are there, are more than it puts up with."""
+        """Return whether `unready` of `total` nodes exceeds both limits on unready nodes."""
         config = self._config
         return unready > config.ok_unready and unready > there * config.max_unready_percent / 100
 
     def _asking(self, rows: Ints) -> Ints:
-        """int64[]: the pods that may ask for nodes: these, which wait, and those that will as their node goes."""
+        """Return the pods that may trigger a scale-up: these pending pods, and the pods of draining nodes."""
         displaced = self._deletion.displaced()
         if len(displaced):
             rows = np.concatenate([rows, displaced])
@@ -295,7 +308,7 @@ class ClusterAutoscaler:
         group = self._provider.groups[plan.group]
         self._provider.launch(plan.group, plan.count, now_ns)
         self._asked[plan.group] = self._asked.get(plan.group, 0) + plan.count
-        self._is_as_seen = False  # the group may be larger than its minimum now
+        self._is_as_seen = False  # The group may now be above its minimum.
         self._leave_alone(self._config.delay_after_add_ns, now_ns)
         reason = f"{counted(len(plan.helped), 'waiting pod')}; the best of {counted(plan.options, 'group')}"
         self._tell("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
@@ -306,14 +319,14 @@ class ClusterAutoscaler:
         new = [row for row in plan.unhelped.tolist() if self._told.get(row) != reason]
         if not new:
             return
-        # Each new set of reasons once: groups that are full now, or left alone, may help later.
+        # Report each new reason once: a group that is full or in backoff may become usable later.
         self._told.update(dict.fromkeys(new, reason))
         self._sink.emit(
             "events", time_ns=now_ns, controller=self.name, event="NotTriggerScaleUp",
             pod_row=np.array(new, dtype=np.int64), node_row=-1, detail=f"pod didn't trigger scale-up: {reason}",
         )  # fmt: skip
 
-    # -- shrinking ----------------------------------------------------------------------
+    # -- scale-down ---------------------------------------------------------------------
 
     def _shrink(self, now_ns: int) -> None:
         overdue = self._down.overdue(now_ns)
@@ -341,7 +354,7 @@ class ClusterAutoscaler:
                 self._leave_alone(self._config.delay_after_failure_ns, now_ns)
 
     def _leave_alone(self, span_ns: int, now_ns: int) -> None:
-        """Give back no other node for so long."""
+        """Block scale-down for `span_ns`."""
         self._no_down_before_ns = max(self._no_down_before_ns, now_ns + span_ns)
 
     def _tell(

@@ -1,4 +1,8 @@
-"""What cluster-autoscaler keeps in mind of a cluster, so that a look costs what happened since the last one."""
+"""The cluster snapshot of cluster-autoscaler, updated incrementally from the journal.
+
+It holds the free capacity, condition and pod list of each node. An update costs time proportional to the events since
+the previous update, not to the size of the cluster. See `kernels.cluster_snapshot` for the arrays.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +31,14 @@ if TYPE_CHECKING:
 
 _NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
 _OF_CONTAINERS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
-# After any other verb a node has what it had, less what pods took and with what they gave back.
+# These events require a node to be read again. For all others, its free capacity follows from pod requests.
 _READ_AGAIN: Final = frozenset(
     map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
 )
 
 
 class NodeCounts(NamedTuple):
-    """How many nodes there are, how many of them aren't ready (cordoned ones are), and both by group."""
+    """Counts of live nodes and of unready nodes, in total and by group. Cordoned nodes count as ready."""
 
     there: int
     unready: int
@@ -43,7 +47,7 @@ class NodeCounts(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """Room that is kept for pods that will come to nodes. pods, nodes : int64[H]"""
+    """Capacity reserved for pending pods: the pods and their nodes, both int64[H]."""
 
     pods: Ints
     nodes: Ints
@@ -54,9 +58,9 @@ NOTHING_KEPT: Final = Kept(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int
 
 
 class ClusterSnapshot:
-    """Who is on which node, in the order they were bound, and where pods would fit that look at one node at a time.
+    """The pods on each node in binding order, and scheduling simulations for single-node filters.
 
-    It is as it was at the last `catch_up`; trials leave no trace. What expendable pods request is free.
+    The snapshot reflects the last `sync`, and simulations do not change it. Requests of expendable pods count as free.
     """
 
     def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits, running: PodKinds) -> None:
@@ -73,12 +77,11 @@ class ClusterSnapshot:
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
         self._pods = PodsByNode(state)
         self._has_begun = False
-        # Nodes that joined after the instant that is being relived.
+        # Nodes that joined after the time that is being replayed.
         self._unseen: Ints = _NOBODY[0]
 
     def catch_up(self) -> Ints | None:
-        """Take note of what was done since the last time; gives int64[], the nodes to which it was, some twice; None
-        if nothing was."""
+        """Apply new journal events. Return the affected nodes, possibly with duplicates, or None if no event."""
         state, fits = self._state, self._fits
         if self._seen == state.version and self._has_begun:
             return None
@@ -99,9 +102,9 @@ class ClusterSnapshot:
         return nodes
 
     def relive(self, instants: Sequence[int]) -> Iterator[Ints | None]:
-        """As `catch_up` at each of these instants and then now, though all was done before the first is asked for.
+        """Apply the journal in parts, and yield the result of a `sync` at each of `times_ns` and at its end.
 
-        Only for pods that came, were bound and ended, and nodes that joined; none of them expendable.
+        Supports only pod arrivals, bindings and completions, and node additions. No pod may be expendable.
         """
         record = self._read()
         self._grow()
@@ -120,12 +123,12 @@ class ClusterSnapshot:
             yield nodes
 
     def _read(self) -> Record:
-        """What was done since the last time."""
+        """Return the journal events since the previous call."""
         record, self._seen = self._state.record(self._seen), self._state.version
         return record
 
     def _read_nodes(self, nodes: Ints, requested: Ints | int) -> None:
-        """What these nodes have, of which int64[K, R] is requested, and their condition."""
+        """Read the allocatable and condition of these nodes, given their requests, int64[K, R]."""
         state = self._state
         self._allocatable[nodes] = has = state.allocatable.T[nodes]
         self._free[nodes] = has - requested
@@ -136,25 +139,25 @@ class ClusterSnapshot:
         )  # fmt: skip
 
     def counts(self) -> NodeCounts:
-        """As at the last `catch_up`."""
+        """Return the node counts as of the last `sync`."""
         if self._counted is None:
             there, unready = self._counts.tolist()
             self._counted = NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
         return self._counted
 
     def upcoming(self) -> Ints:
-        """int64[G]: nodes that were asked for, and aren't there yet as far as it has seen."""
+        """Return the number of upcoming nodes per group, int64[G], at the time of the snapshot."""
         asked = self._provider.upcoming()
         if not len(self._unseen):
             return asked
         return asked + np.bincount(self._provider.group_of()[self._unseen], minlength=len(asked))
 
     def nodes(self) -> Nodes:
-        """What nodes have and what is free there, for kernels."""
+        """Return the node arrays for the scale-down kernels."""
         return kernels.scale_down.Nodes(self._condition, self._provider.group_of(), self._allocatable, self._free)
 
     def _requested(self, nodes: Ints) -> Ints:
-        """int64[K, R]: what is requested of these nodes, but for what expendable pods do."""
+        """Return the requests on these nodes, int64[K, R], excluding expendable pods."""
         requested = self._state.requested.T[nodes]
         if self._running.some_are_expendable:
             rows, turn = self.pods_on(nodes)
@@ -163,25 +166,27 @@ class ClusterSnapshot:
         return requested
 
     def node_columns(self) -> NodeColumns:
-        """The nodes as policies know them, without expendable pods."""
+        """Return the node columns for scheduling policies, excluding expendable pods."""
         columns = self._state.node_columns()
         if not self._running.some_are_expendable:
             return columns
         return without_pods(columns, lambda pods: self._running.expendable(pods.rows))
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """See PodsByNode.on."""
+        """See `PodsByNode.pods_on`."""
         return self._pods.on(nodes)
 
     def held(self, nodes: Ints) -> Ints:
-        """int64[2, K]: how many pods of each of these nodes would have to go, and how many are leaving already."""
+        """Return each node's number of pods to evict and of terminating pods, int64[2, K]."""
         counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._running.judged()
         kernels.cluster_snapshot.count_held(nodes, self._pods.holders, kind, self._state.pod_leaving, counts)
         return counts
 
     def line_up(self, nodes: Ints, kept: Kept) -> tuple[Ints, Ints, Ints]:
-        """int64[K]: these nodes, empty ones first; int64[n]: who would have to go, also of those that come;
-        int64[K + 1]: where those of each begin."""
+        """Return the nodes (empty ones first), their pods to evict and the offset of each node's pods.
+
+        The shapes are int64[K], int64[n] and int64[K + 1]. Pods with a reservation on a node are included.
+        """
         ordered, begins = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.line_up(
             nodes, self._pods.holders, self._running.judged(), self._state.pod_leaving, *kept, self._snapshot.turn,
@@ -190,19 +195,20 @@ class ClusterSnapshot:
         return ordered, rows, begins
 
     def find_room(self, classes: Codes32, kept: Kept, coming: Ints, rooms: Ints) -> Ints:
-        """int64[n]: where pods of these classes would find room one after another; -1 for nowhere.
+        """Place pods of these classes in order by first fit. Return their nodes, int64[n], or -1 for none.
 
-        Rows behind the state's nodes are those that are to come.
+        Rows from the state's node count on denote upcoming nodes.
 
-        kept : room that is taken; coming : int64[K], the groups of nodes that are to come; rooms : int64[G, R], of one
-        that is empty
+        reserved  : capacity that is already taken
+        upcoming  : int64[K]     group of each upcoming node
+        available : int64[G, R]  free capacity of an empty node of each group
         """
         found, on_template = np.empty(len(classes), dtype=np.int64), self._fits.on_template
         kernels.cluster_snapshot.fill(classes, self._classed(kept), coming, on_template, rooms, self._snapshot, found)
         return found
 
     def _classed(self, kept: Kept) -> Ints:
-        """int64[2, H]: the classes of those for whom room is kept, and their nodes."""
+        """Return the pod classes and the nodes of the reservations, int64[2, H]."""
         if not len(kept.pods):
             return _NOBODY
         return np.array([self._fits.class_of(kept.pods), kept.nodes], dtype=np.int64)
@@ -218,7 +224,7 @@ class ClusterSnapshot:
         guards: Mask,
         allowed: Ints,
     ) -> Mask:
-        """bool[K]: which of these nodes could go, one after another; see the kernel of this name."""
+        """Return which nodes, bool[K], are removable when drained in order. See `kernels.cluster_snapshot`."""
         goes = np.empty(len(nodes), dtype=np.bool_)
         kernels.cluster_snapshot.empty_in_turn(
             nodes, begins, classes, kinds, shut, self._classed(kept), guards, allowed, self._snapshot, goes
@@ -233,7 +239,7 @@ class ClusterSnapshot:
         )
 
     def _grow(self) -> None:
-        """Make room for the nodes and classes that came."""
+        """Resize the arrays for new nodes and pod classes."""
         nodes, snapshot = self._state.node_count, self._snapshot
         if nodes > len(self._is_open):
             self._free, self._allocatable = with_room(self._free, nodes), with_room(self._allocatable, nodes)
@@ -241,7 +247,7 @@ class ClusterSnapshot:
         allowed, request, first = self._fits.verdicts(), self._fits.request, snapshot.first
         if len(request) > len(first):
             first = np.pad(first, (0, len(request) - len(first)))
-        # Verdicts are another array whenever classes came.
+        # The feasibility matrix is reallocated whenever classes are added.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
             self._snapshot = kernels.cluster_snapshot.Snapshot(
                 self._free[:nodes], self._is_open[:nodes], allowed, request, first, with_room(snapshot.turn, nodes, -1),
@@ -251,7 +257,7 @@ class ClusterSnapshot:
 
 @cache
 def _conditions() -> npt.NDArray[np.int8]:
-    """int8[.]: the condition of a node that is there, by the code of its state."""
+    """Return the condition of a live node for each node state code."""
     codes = kernels.cluster_snapshot
     ready = {NodeState.READY: codes.OPEN, NodeState.CORDONED: codes.CORDONED}
     return np.array([ready.get(state, codes.UNREADY) for state in NODE_STATES], dtype=np.int8)

@@ -1,4 +1,9 @@
-"""What a policy's filters leave of nodes to classes of pods, kept in step while both come and go."""
+"""A cache of static filter results for pod classes on nodes and node templates.
+
+Pods with equal requests, tolerations, spec, profile and GPU models form a class. A bool[C, N] matrix records which
+nodes pass the static filters (labels and taints) for each class. A new class costs one filter pass over the nodes, and
+a new node of a group copies its template's column. Other results are memoized by node description.
+"""
 
 from __future__ import annotations
 
@@ -29,16 +34,16 @@ _NODE_UPDATED, _POD_UPDATED = map(VERBS.index, ("NODE_UPDATED", "POD_UPDATED"))
 
 
 class Fits:
-    """Classes of pods (equal requests, tolerations and specs), and which nodes and templates each may use at all.
+    """Pod classes, and the nodes and templates that each class may use.
 
-    policy    : its filters are asked
-    templates : of the groups, by number
-    group_of  : gives int32[N], the group of each node, -1 for none: a group's nodes are as its template
-    relaxing  : how Karpenter tries pods: those that may give something up are relational, too; None for the scheduler
+    policy     : supplies the filters
+    templates  : template of each node group
+    group_of   : returns the group of each node, int32[N], or -1; a group's new nodes match its template
+    relaxation : Karpenter's relaxation policy, or None; a class with relaxable preferences counts as relational
 
     request     : int64[C, R]
-    on_template : bool[C, G]
-    relational  : bool[C]      looks at other pods, or at more than a node's description and room
+    on_template : bool[C, G]   whether the class passes the template's static filters
+    relational  : bool[C]      whether feasibility depends on more than a node's labels, taints and free capacity
     """
 
     def __init__(
@@ -61,31 +66,31 @@ class Fits:
         self._sample: list[int] = []
         nodes = state.node_columns()
         self._spreading = any(_keeps_others_away(spec) for spec in nodes.bound_specs)
-        # PreferNoSchedule taints that there have been.
+        # All PreferNoSchedule taints seen so far.
         self._disliked = disliked([*(template.taints for template in templates), *nodes.taints.values])
         self._odd_policy = not all(_is_known(item) for profile in policy.profiles for item in profile.filters)
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
-        # A group's nodes that are there from the start needn't be as its template.
+        # Initial nodes can differ from their group's template.
         self._nodes = state.node_count
         self._on_node: Mask = np.zeros((0, self._nodes), dtype=np.bool_)
         self._stale: set[int] = set()
-        # How a node was described -> bool[C]: nodes that come and go are marked alike.
+        # Node description -> bool[C]. Many nodes get the same labels and taints during a run.
         self._verdicts: dict[Any, Mask] = {}
         self._blind = False
 
     def class_of(self, pod_rows: Ints) -> Codes32:
-        """int32[n]: the classes of these pods."""
+        """Return the class of each of these pods, int32[n]."""
         return np.asarray(self.classes()[pod_rows])
 
     def classes(self) -> Codes32:
-        """int32[>= P]: of all pods that have a row."""
+        """Return the class of every pod row, int32[>= P]."""
         self.sync()
         return self._class_of
 
     def any_relational(self, classes: Codes32) -> bool:
-        """Whether one of these is `relational`."""
+        """Return whether any of these classes is `relational`."""
         return bool(np.count_nonzero(self.relational) and np.count_nonzero(self.relational[classes]))
 
     def needs_devices(self, requests: Ints) -> Mask:
@@ -100,7 +105,7 @@ class Fits:
         return gpu_feasible(self._policy, state.node_columns(), state.pod_columns(rows))
 
     def heed(self, done: Record) -> None:
-        """Take note of what was done to the state: nodes may be described otherwise, pods be of another class."""
+        """Apply journal events, which can change the labels and taints of nodes and the classes of pods."""
         verbs = done.verb.tobytes()
         if _NODE_UPDATED in verbs:
             self._stale.update(done.node[done.verb == _NODE_UPDATED].tolist())
@@ -108,11 +113,11 @@ class Fits:
             self._number(done.pod[(done.verb == _POD_UPDATED) & (done.pod < self._pods)])
 
     def on_node(self) -> Mask:
-        """bool[C, N]: which nodes each class may use, as far as they are described; their room and state apart."""
+        """Return which nodes each class may use, bool[C, N], ignoring free capacity and node state."""
         return self.verdicts()[:, : self._nodes]
 
     def verdicts(self) -> Mask:
-        """bool[C, >= N]: the same with room for nodes that will come, and so always side by side."""
+        """Return `on_node` with spare columns, bool[C, >= N], which keeps the array contiguous."""
         self.sync()
         if self._stale:
             self._describe(sorted(self._stale))
@@ -120,13 +125,13 @@ class Fits:
         return self._on_node
 
     def is_open(self) -> Mask:
-        """bool[N]: ready, not cordoned, there."""
+        """Return which nodes are alive, ready and not cordoned, bool[N]."""
         return np.asarray(self._state.node_alive & (self._state.node_state == _READY))
 
-    # -- keeping in step -----------------------------------------------------------------
+    # -- incremental updates -------------------------------------------------------------
 
     def sync(self) -> None:
-        """Number new pods and describe new nodes."""
+        """Classify new pods and evaluate new nodes."""
         count = self._state.pod_count
         if count > self._pods:
             self._class_of = with_room(self._class_of, count)
@@ -174,12 +179,12 @@ class Fits:
         self.on_template = np.concatenate([self.on_template, static])
         wide = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
         if self._nodes:
-            # Nodes that `sync` has yet to come to may be there as well.
+            # The state may contain nodes that `sync` has not processed yet.
             wide[:, : self._nodes] = self._static(self._state.node_columns(), sample)[:, : self._nodes]
         self._on_node = np.concatenate([self._on_node, wide])
 
     def _relaxes(self, pods: PodColumns) -> Mask:
-        """bool[n]: whether Karpenter could give something up for these."""
+        """Return which of these pods, bool[n], have a preference that Karpenter can relax."""
         relaxing = self.relaxing
         if relaxing is None:
             return np.zeros(len(pods), dtype=np.bool_)
@@ -194,9 +199,9 @@ class Fits:
         )
 
     def _static(self, nodes: NodeColumns, sample: Ints) -> Mask:
-        """bool[n, N]: what the filters that look at descriptions leave of nodes to these pods."""
+        """Return which nodes pass the static filters for each of these pods, bool[n, N]."""
         count = len(nodes)
-        # Whether a node is ready changes, and is asked apart.
+        # Readiness changes over time, so `is_open` checks it separately.
         ready = replace(
             nodes, state=np.zeros(count, dtype=np.int8), alive=np.ones(count, dtype=np.bool_), bound=None,
             nominated=None, devices=None,
@@ -206,12 +211,12 @@ class Fits:
         snapshot = policy.snapshot(ready, pods)
         found = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(len(sample), -1)
         if self.relaxing is not None and not self.relaxing.taints and disliked(nodes.taints.values):
-            # Nobody ever gives these up.
+            # These taints are never relaxed.
             found &= [~avoided(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]
         return found
 
     def _describe(self, nodes: Sequence[int]) -> None:
-        """Ask the filters of these nodes; a group's are as its template until somebody labels or taints one."""
+        """Evaluate the filters on these nodes. A group's node uses its template's result until it is updated."""
         group, others = self._group_of(), []
         for row in nodes:
             if row in self._stale or group.item(row) < 0:
@@ -233,7 +238,7 @@ class Fits:
             self._on_node[:, row] = self._verdicts[one]
 
     def _look_at_taints(self, nodes: NodeColumns) -> None:
-        """More pods may have a taint to give up."""
+        """Mark more classes as relational if a new PreferNoSchedule taint appeared."""
         new = disliked(nodes.taints.values) - self._disliked if self.relaxing is not None else None
         if new:
             self._disliked |= new
@@ -254,6 +259,6 @@ def _looks_elsewhere(spec: PodSpec) -> bool:
     if spec == PLAIN:
         return False
     spreads = any(one.hard for one in spec.spread)
-    # What counts for other amounts in scores alone fits like any other.
+    # An adjustment that affects only scores does not change feasibility.
     holds = any(item.held for item in spec.adjustments)
     return bool(spec.ports or spec.affinity or spec.anti_affinity or spreads or holds)

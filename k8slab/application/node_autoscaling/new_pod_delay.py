@@ -1,4 +1,4 @@
-"""Pods too young for cluster-autoscaler to buy nodes for: others of their kind may be about to come."""
+"""Delay scale-up for new pods, because more pods of the same workload may be about to arrive."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import is_gpu
 
-# The oldest of the pods, and the oldest of those that want GPUs, must have been there for so long.
+# The minimum age of the oldest pod, and of the oldest pod that requests GPUs.
 _BUFFER_NS: Final = 2 * SECOND_NS
 _GPU_BUFFER_NS: Final = 30 * SECOND_NS
 
 
 class YoungPods:
-    """By when pods came, whenever they began to wait. delay_ns : each must have been there for longer than this"""
+    """Filters pods by the time since their creation. A pod must be older than `delay_ns`."""
 
     def __init__(self, state: ClusterStatePort, delay_ns: int) -> None:
         self._state = state
@@ -25,11 +25,11 @@ class YoungPods:
         self._gpus = [row for row, name in enumerate(state.schema.names) if is_gpu(name)]
 
     def old_enough(self, pods: Ints, now_ns: int) -> Ints:
-        """int64[]: those of these that may ask for nodes."""
+        """Return the pods that are old enough to trigger a scale-up."""
         return pods[~np.isin(pods, self._state.came_since(now_ns - self._delay_ns))] if self._delay_ns else pods
 
     def are_all_new(self, pods: Ints, now_ns: int) -> bool:
-        """Whether to wait for more of them: static_autoscaler.go, allPodsAreNew."""
+        """Return whether to wait for more pods, as allPodsAreNew in static_autoscaler.go does."""
         if self._came_within(_BUFFER_NS, pods, now_ns):
             return True
         if not self._gpus:

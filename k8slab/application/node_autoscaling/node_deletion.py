@@ -1,4 +1,4 @@
-"""Nodes on their way out: tainted, emptied by the eviction API, then given back."""
+"""Node deletion by cluster-autoscaler: taint the node, drain it through the eviction API, then terminate it."""
 
 from __future__ import annotations
 
@@ -22,10 +22,15 @@ _NOBODY: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 @dataclass(frozen=True)
 class DeletionTimes:
-    """delay_ns : between the taint and anything else; poll_ns : how often a node is looked at that is being emptied;
-    leaving_ns : pods that leave a node with no others, and haven't gone after so long, go with it: its kubelet is
-    dead. Upstream's is a pod's grace and 30 s; refused_ns : after so long without leave to evict some pod the node is
-    kept; most_ns : after so long one that isn't empty is kept"""
+    """The timing of a node deletion.
+
+    delay_ns            : delay between the taint and the next step
+    poll_ns             : interval between checks of a draining node
+    terminating_ns      : timeout for the terminating pods of an otherwise empty node, after which its kubelet is
+                          presumed dead and the node is deleted; upstream uses the pod's grace period plus 30 s
+    eviction_timeout_ns : the node is kept if an eviction is still rejected after this time
+    timeout_ns          : the node is kept if it is not empty after this time
+    """
 
     delay_ns: int = 5 * SECOND_NS
     poll_ns: int = 5 * SECOND_NS
@@ -46,7 +51,7 @@ class _Deletion:
 
 @dataclass(frozen=True)
 class Ended:
-    """A deletion that came to its end. removed : False if the node was kept"""
+    """The result of a deletion. `removed` is False if the deletion was aborted."""
 
     node: int
     removed: bool
@@ -55,7 +60,7 @@ class Ended:
 
 
 class NodeDeletion:
-    """Deletes nodes; `proceed` goes on with those that are due."""
+    """Tracks node deletions in progress. `proceed` advances those that are due."""
 
     def __init__(
         self,
@@ -76,7 +81,7 @@ class NodeDeletion:
         self._next_ns: int | None = None
 
     def begin(self, node: int, reason: str, now_ns: int, *, drained: bool) -> None:
-        """Let no more pods come; after the delay its pods are evicted. drained : there are pods to evict"""
+        """Taint the node, and evict its pods after the delay. `drained` is whether it has pods to evict."""
         taints = self._state.node_taints(node)
         if TAINT not in taints:
             self._state.update_node(node, taints=(*taints, TAINT))
@@ -84,11 +89,11 @@ class NodeDeletion:
         self._look_for_next()
 
     def gone(self) -> list[int]:
-        """The nodes that are on their way out."""
+        """Return the nodes that are being deleted."""
         return [*self._nodes]
 
     def displaced(self) -> Ints:
-        """int64[]: the pods of nodes that are being emptied which have yet to find another."""
+        """Return the pods on draining nodes that still need another node."""
         nodes = [one.node for one in self._nodes.values() if one.drained]
         if not nodes:
             return _NOBODY
@@ -96,21 +101,21 @@ class NodeDeletion:
         return rows[self._running.want_room(rows)]
 
     def in_progress(self) -> tuple[int, int]:
-        """How many are being deleted that were empty, and how many that weren't."""
+        """Return the numbers of empty-node deletions and of drains in progress."""
         drained = sum(one.drained for one in self._nodes.values())
         return len(self._nodes) - drained, drained
 
     def by_group(self) -> Ints:
-        """int64[G]"""
+        """Return the number of deletions in progress per group, int64[G]."""
         of = self._provider.group_of()[list(self._nodes)] if self._nodes else np.zeros(0, dtype=np.int32)
         return np.bincount(of[of >= 0], minlength=len(self._provider.groups))
 
     def next_ns(self) -> int | None:
-        """When something is due."""
+        """Return when the next step is due, or None."""
         return self._next_ns
 
     def acts_ns(self) -> int:
-        """Before this instant `proceed` does nothing, unless a pod of one of these nodes goes."""
+        """Return the time before which `proceed` has no effect, unless a pod leaves one of the nodes."""
         times, found = self._times, NEVER
         if not self._nodes:
             return found
@@ -122,18 +127,18 @@ class NodeDeletion:
         return found
 
     def pass_over(self, before_ns: int) -> None:
-        """Whenever it was due before this instant, it would have done nothing."""
+        """Skip the polls before `before_ns`, which would have had no effect."""
         if self._next_ns is not None and self._next_ns < before_ns:
             for one in self._nodes.values():
                 one.next_ns = max(one.next_ns, before_ns + (one.next_ns - before_ns) % self._times.poll_ns)
             self._look_for_next()
 
     def _look_for_next(self) -> None:
-        # It is asked for several times an instant.
+        # Cached because `next_ns` is called several times per time step.
         self._next_ns = min((one.next_ns for one in self._nodes.values()), default=None)
 
     def proceed(self, now_ns: int) -> list[Ended]:
-        """Go on with what is due; gives those that are over."""
+        """Advance the deletions that are due, and return those that ended."""
         due = [one for one in self._nodes.values() if one.next_ns <= now_ns]
         if not due:
             return []
@@ -145,7 +150,7 @@ class NodeDeletion:
         return ended
 
     def _go_on(self, one: _Deletion, leaving: int, all_leave: bool, now_ns: int) -> Ended | None:
-        """Pods that leave hold the node until they are gone; daemon sets' pods go with it."""
+        """Advance one deletion. Terminating pods delay it, and DaemonSet pods are deleted with the node."""
         if not self._state.node_alive[one.node]:
             return Ended(one.node, True, one.drained, one.reason)
         waited_ns = now_ns - one.since_ns
@@ -164,14 +169,14 @@ class NodeDeletion:
         return None
 
     def _spared(self, node: int) -> Ints | None:
-        """Upstream doesn't see expendable pods; they go with the node."""
+        """Return the expendable pods, which upstream does not evict. They are deleted with the node."""
         if not self._running.some_are_expendable:
             return None
         rows = self._state.pods_on(node)
         return rows[self._running.expendable(rows)]
 
     def _keep(self, one: _Deletion, now_ns: int) -> Ended:
-        """Pods came to an empty node before the taint was there, or some won't go: the node stays."""
+        """Abort a deletion, because pods were bound to an empty node before its taint, or the drain failed."""
         taints = tuple(taint for taint in self._state.node_taints(one.node) if taint != TAINT)
         self._state.update_node(one.node, taints=taints)
         if one.started:

@@ -1,4 +1,4 @@
-"""Who makes nodes: the port of a cloud, and a node group as autoscalers see it."""
+"""The cloud provider port, and node groups as autoscalers see them."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 
 @dataclass(frozen=True, eq=False)
 class ManagedGroup:
-    """Nodes of one template, of which there are between min_size and max_size.
+    """A node group: between `min_size` and `max_size` nodes of one template.
 
-    price_per_hour : of one of its nodes
-    kind, limit    : its instance type, and how many of that there may be over all groups; None for no limit
-    utilization_threshold, unneeded_ns, unready_ns : its own, None for the autoscaler's
+    price_per_hour : price of one node
+    kind           : name of the instance type
+    limit          : maximum number of nodes of this instance type over all groups, or None
+    utilization_threshold, unneeded_ns, unready_ns : overrides for this group; None uses the autoscaler's setting
     """
 
     name: str
@@ -36,7 +37,11 @@ class ManagedGroup:
 
 @dataclass(frozen=True)
 class Refusal:
-    """Nodes that a cloud was asked for and didn't make. group : its number; late : it gave up on them"""
+    """Requested nodes that the cloud did not provide.
+
+    group     : index of the node group
+    timed_out : True if the nodes did not join in time, and False if the launch was rejected
+    """
 
     group: int
     count: int
@@ -45,7 +50,15 @@ class Refusal:
 
 
 class LaunchedPort(Protocol):
-    """A node that was asked for and wasn't refused. node_row : -1 until it joins; ended_ns : NEVER until it is gone"""
+    """A node whose launch was accepted.
+
+    Attributes
+    ----------
+    node_row : int
+        The node's row in the cluster state, or -1 until it joins.
+    ended_ns : int
+        When the node was terminated or its launch timed out, or NEVER.
+    """
 
     @property
     def node_row(self) -> int: ...
@@ -54,29 +67,42 @@ class LaunchedPort(Protocol):
 
 
 class NodeProviderPort(Protocol):
-    """A cloud that makes nodes of groups, later, and takes them away."""
+    """A cloud provider that launches and terminates the nodes of node groups.
+
+    Launches are asynchronous: an accepted node is upcoming until it joins the cluster. A failed launch does not
+    raise, and is reported by `take_failures`.
+    """
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
-        """By number."""
+        """The node groups. Other methods identify a group by its index in this tuple."""
 
     def group_of(self) -> Codes32:
-        """int32[N]: the group of each node row, -1 for none."""
+        """Return the group of each node row, int32[N], or -1 for a node in no group."""
 
     def upcoming(self) -> Ints:
-        """int64[G]: nodes of each group that were asked for and aren't there yet."""
+        """Return the number of requested nodes that have not joined yet, int64[G]."""
 
     def launch(self, group: int, count: int, now_ns: int) -> Sequence[LaunchedPort]:
-        """Ask for nodes; they come in their time. Gives those that weren't refused."""
+        """Request `count` nodes of a group, and return the accepted launches. Each node joins after it boots."""
 
     def take_refusals(self, late_ns: int, now_ns: int) -> list[Refusal]:
-        """What was refused since the last time; and what was asked for before `late_ns` and hasn't come, given up."""
+        """Return the launches that failed since the previous call.
+
+        Upcoming nodes that were requested before `late_ns` are canceled and reported as timed out.
+        """
 
     def gives_up_ns(self, after_ns: int) -> int:
-        """Until when `take_refusals` has nothing to tell, if it gives up after so long: 0 for now, NEVER for ever."""
+        """Return the time until which `take_failures` returns nothing, if launches time out after `after_ns`.
+
+        Returns 0 if a failure is already waiting, and NEVER if no node is upcoming.
+        """
 
     def soonest_boots(self) -> Ints:
-        """int64[.]: of the next k + 1 nodes that are asked for, none boots for fewer ns; as far as that is known."""
+        """Return lower bounds on boot times in ns, as far as they are known.
+
+        Entry k is a lower bound for each of the next k + 1 launches.
+        """
 
     def terminate(self, node_row: int, now_ns: int) -> None:
-        """Take a node away, with the daemon sets' pods that are left on it."""
+        """Remove a node, with the DaemonSet pods that remain on it."""

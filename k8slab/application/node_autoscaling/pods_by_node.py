@@ -1,4 +1,8 @@
-"""Which pods each node holds, for autoscalers that ask about a few of thousands of nodes every ten seconds."""
+"""A pods-by-node index, for autoscalers that query a few of thousands of nodes at each scan.
+
+Each node's pods form a doubly linked list in binding order. A journal event updates it in constant time, and a query
+costs time proportional to the pods that it returns.
+"""
 
 from __future__ import annotations
 
@@ -20,21 +24,21 @@ _FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
 
 
 class PodsByNode:
-    """Each node's pods in the order they were bound: of the state as it is now, and then of what it is told."""
+    """Each node's pods in binding order. Starts from the current state and follows `apply_events`."""
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
         bound = np.flatnonzero(state.pod_node >= 0)
-        # Taken in with the first that is told, as nothing is compiled before a run begins.
+        # Applied with the first events, so that no kernel is compiled before the run starts.
         self._untold = [(np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))]
 
     @cached_property
     def holders(self) -> Holders:
-        """For kernels."""
+        """The linked lists, as the kernels take them."""
         return kernels.cluster_snapshot.Holders(*np.zeros((5, 0), dtype=np.int64))
 
     def move(self, done: Record, free: Ints | None = None) -> None:
-        """Take note of what was done next. free : int64[>= N, R], what nodes have left; kept in step"""
+        """Apply the next journal events. If given, `free`, int64[>= N, R], is updated in place too."""
         nodes, request = self._state.node_count, self._state.pod_request
         if nodes > len(self.holders.first) or len(request) > len(self.holders.node):
             rows = nodes, nodes, len(request), len(request), len(request)
@@ -45,7 +49,7 @@ class PodsByNode:
         self._untold.clear()
 
     def on(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """int64[n]: the pods on these nodes, one node after another; int64[n]: the place of each one's in `nodes`."""
+        """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""
         begins = np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.pods_on(nodes, self.holders, begins)
         return rows, np.arange(len(nodes)).repeat(begins[1:] - begins[:-1])

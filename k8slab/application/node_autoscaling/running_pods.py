@@ -1,4 +1,4 @@
-"""The pods that hold nodes, and what becomes of them if their node goes."""
+"""Classify pods by what happens to them when their node is drained."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Kinds = npt.NDArray[np.int8]
 
 SYSTEM: Final = "kube-system"
 
-# What a pod is to somebody who wants its node empty: it moves, it stays with its node, or it blocks, and why.
+# Drain statuses. A pod is rescheduled (MOVES), is deleted with its node (STAYS), or blocks the drain.
 MOVES, STAYS, BARE, LOCAL, UNSAFE, SYSTEM_POD = range(6)
 BLOCKERS: Final[Mapping[int, str]] = {
     BARE: "NotReplicated",
@@ -30,12 +30,12 @@ BLOCKERS: Final[Mapping[int, str]] = {
 
 
 class PodKinds:
-    """What each pod is to somebody who wants its node empty.
+    """Determines the drain status of each pod.
 
-    daemons    : int64[n] pod rows -> bool[n], daemon sets' pods
-    bare_block : a pod of no workload blocks its node, as nobody would make it anew; else it moves
-    protected  : int64[n] -> bool[n], pods that a disruption budget has; those of kube-system block without one
-    expendable_below : pods of a lower priority are in nobody's way, and go with their node
+    daemons          : maps pod rows to a mask of DaemonSet pods
+    bare_block       : whether a pod without a controller blocks the drain, because nothing would recreate it
+    protected        : maps pod rows to a mask of pods with a disruption budget; kube-system pods block without one
+    expendable_below : pods of a lower priority never block, and are deleted with their node
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class PodKinds:
         self._room = self._kind
 
     def judged(self) -> Kinds:
-        """int8[P]: what each pod is while it isn't leaving; not to be written."""
+        """Return the drain status of every pod, int8[P], ignoring termination. Do not modify the array."""
         count = self._state.pod_count
         if count > len(self._kind):
             new, self._room = np.arange(len(self._kind), count), with_room(self._room, count)
@@ -65,42 +65,42 @@ class PodKinds:
         return self._kind
 
     def kinds(self, rows: Ints) -> Kinds:
-        """int8[n]: MOVES, STAYS or why it blocks; one that is leaving is in nobody's way."""
+        """Return the drain status of these pods, int8[n]. A terminating pod has the status STAYS."""
         kinds = self.owned_kinds(rows)
         kinds[self._state.pod_leaving[rows].nonzero()] = STAYS
         return kinds
 
     def owned_kinds(self, rows: Ints) -> Kinds:
-        """int8[n]: as `kinds`, of pods that may have gone or be leaving: what they were before."""
+        """Return the status, int8[n], that these pods had before any termination or deletion."""
         return self.judged()[rows]
 
     def want_room(self, rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods, whose node is being emptied, have yet to find another.
+        """Return which of these pods on draining nodes still need another node, bool[n].
 
-        A workload has made another pod for one that leaves, which is counted where it waits or runs; one without a
-        workload comes back itself. A stateful set makes it later, and upstream keeps no room for that one.
+        A terminating pod with a controller has a replacement, which is counted instead. A bare pod is requeued itself.
+        A StatefulSet creates the replacement later, and upstream reserves no capacity for it.
         """
         replaced = (self._state.pod_leaving[rows] != 0) & (self._state.pod_owner[rows] >= 0)
         return np.asarray((self.owned_kinds(rows) != STAYS) & ~replaced)
 
     @property
     def some_are_expendable(self) -> bool:
-        """Whether there ever was an expendable pod."""
+        """Whether an expendable pod has ever existed."""
         return self._state.lowest_priority < self._expendable_below
 
     def expendable(self, rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods count for nothing."""
+        """Return which of these pods are expendable, bool[n]."""
         return np.asarray(self._state.pod_priority[rows] < self._expendable_below)
 
     def left_out(self, rows: Ints, skipped: Skipped) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods don't count, as they are of a kind that is skipped."""
+        """Return which of these pods are excluded from both usage and capacity, bool[n]."""
         pods = self._state.pod_columns(rows)
         found = np.zeros(len(rows), dtype=np.bool_)
         if skipped.daemon_sets:
             found |= self._daemons(rows) | _controlled(pods.specs, "DaemonSet")
         if skipped.mirrors:
             found |= _controlled(pods.specs, "Node")
-        # These don't count at all.
+        # Expendable pods are already excluded from usage.
         return found & ~self.expendable(rows)
 
     def _judge(self, rows: Ints) -> Kinds:
@@ -121,7 +121,7 @@ class PodKinds:
 
 
 class RunningPods(PodKinds):
-    """With the rows of the pods that are bound, in the order they were, without a look at all the others."""
+    """Also tracks the bound pods in binding order, without scanning all pod rows."""
 
     def __init__(self, state: ClusterStatePort, daemons: Callable[[Ints], npt.NDArray[np.bool_]], **rules: Any) -> None:
         super().__init__(state, daemons, **rules)
@@ -130,16 +130,16 @@ class RunningPods(PodKinds):
         self._left = False
 
     def heed(self, done: Record) -> None:
-        """Take note of what was done to the state."""
+        """Apply journal events."""
         self._bound.append(done.pod[done.verb == VERBS.index("BOUND")])
         self._left = self._left or VERBS.index("UNBOUND") in done.verb
 
     def rows(self) -> Ints:
-        """int64[]"""
+        """Return the rows of the bound pods in binding order."""
         rows: Ints = np.concatenate([self._rows, *self._bound])
         rows = rows[self._state.pod_node[rows] >= 0]
         if self._left and self._bound and len(rows):
-            # One that left and was bound again stands twice: where it was bound last counts.
+            # A pod that was unbound and bound again appears twice. Keep its last binding.
             _, last = np.unique(rows[::-1], return_index=True)
             rows = rows[np.sort(len(rows) - 1 - last)]
         self._rows, self._left = rows, False
@@ -148,7 +148,7 @@ class RunningPods(PodKinds):
 
 
 def of_nodes(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:
-    """bool[n]: pods whose specs say that they go with their node: those of daemon sets, and static ones."""
+    """Return which specs, bool[n], belong to pods that are tied to their node: DaemonSet and static pods."""
     # Static pods are owned by their node.
     return _controlled(specs, "DaemonSet", "Node")
 
@@ -159,7 +159,7 @@ def _labelled(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
 
 
 def _controlled(specs: Codes[PodSpec], *kinds: str) -> npt.NDArray[np.bool_]:
-    """bool[n]: pods whose spec names a controller, of one of these kinds if any are given."""
+    """Return which specs, bool[n], have a controller. If `kinds` are given, it must be one of them."""
     owners = [spec.owner for spec in specs.values]
     found = [owner is not None and (not kinds or owner.kind in kinds) for owner in owners]
     return np.array([*found, False], dtype=np.bool_)[specs.codes]

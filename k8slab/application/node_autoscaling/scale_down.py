@@ -1,4 +1,4 @@
-"""How cluster-autoscaler shrinks a cluster: which nodes nobody needs, and since when."""
+"""Scale-down planning of cluster-autoscaler: find unneeded nodes, and select those that are due for deletion."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ _IS_READY: Final = np.array([state not in (NodeState.NOT_READY, NodeState.UNKNOW
 
 @dataclass(frozen=True)
 class ScaleDownRules:
-    """Flags of scaling down.
+    """Scale-down flags.
 
-    unready_enabled : nodes that aren't ready may go
-    skipped         : pods that count neither as used nor as capacity
-    remember_ns     : a node that couldn't be emptied isn't tried again for so long
+    unready_enabled : whether unready nodes may be removed
+    ignored         : pods excluded from both usage and capacity
+    recheck_ns      : delay before an unremovable node is simulated again
     """
 
     utilization_threshold: float = UTILIZATION_THRESHOLD
@@ -64,7 +64,7 @@ class ScaleDownRules:
 
 
 class ScaleDown:
-    """Keeps in mind which nodes nobody needs. gone : gives the nodes that are being deleted"""
+    """Tracks unneeded nodes. `deleting_nodes` returns the nodes that are being deleted."""
 
     def __init__(
         self,
@@ -98,36 +98,36 @@ class ScaleDown:
         self._threshold = np.array([default if one is None else one for one in own] or [default])
         self._gpu = np.array([group.gpu for group in provider.groups], dtype=np.bool_)
         self._least: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
-        # int64[G, 2]: for how long an unready node and a ready one must be unneeded.
+        # int64[G, 2]: how long an unready node and a ready node must be unneeded.
         self._spans = np.array([_spans(group, rules) for group in provider.groups], dtype=np.int64).reshape(-1, 2)
-        # Nodes that could go, in the order in which they were tried.
+        # Unneeded nodes, in simulation order.
         self._unneeded: Ints = np.zeros(0, dtype=np.int64)
-        # bool[N], nodes that are worth trying by what they hold; and int64[N], since when they were unneeded.
+        # By node row: whether its utilization makes it eligible, and since when it has been unneeded.
         self._idle: Mask = np.zeros(0, dtype=np.bool_)
         self._since: Ints = np.zeros(0, dtype=np.int64)
         self._remembered: dict[int, int] = {}
 
-    # -- who is unneeded --------------------------------------------------------------------
+    # -- unneeded nodes ---------------------------------------------------------------------
 
     @property
     def unneeded(self) -> dict[int, int]:
-        """Nodes that could go, by row: since when."""
+        """The unneeded nodes by row, with the time since which each has been unneeded."""
         return {node: self._since.item(node) for node in self._unneeded.tolist()}
 
     def forget(self) -> None:
-        """No node counts as unneeded any longer; the next look begins anew."""
+        """Clear the unneeded nodes and their timers."""
         self._since[self._unneeded] = NEVER
         self._unneeded = self._unneeded[:0]
 
     def take(self, nodes: list[int]) -> list[int]:
-        """Unneeded nodes go: since when they were unneeded."""
+        """Remove nodes from the unneeded set, and return since when each was unneeded."""
         since_ns = [self._since.item(node) for node in nodes]
         self._since[nodes] = NEVER
         self._unneeded = self._unneeded[self._since[self._unneeded] != NEVER]
         return since_ns
 
     def heed(self, nodes: Ints) -> None:
-        """Something was done to these nodes."""
+        """Update the eligibility of changed nodes."""
         if not len(nodes):
             return
         count = self._state.node_count
@@ -136,9 +136,9 @@ class ScaleDown:
         kernels.scale_down.worth_trying(nodes, self._snapshot.nodes(), left_out, self._eligible, self._idle)
 
     def _left_out(self, nodes: Ints) -> Ints:
-        """int64[K, R]: what the pods on these nodes request that count neither as used nor as capacity.
+        """Return the requests on these nodes that are excluded from usage and capacity, int64[K, R].
 
-        int64[0, R] if all count, so that a scan pays nothing for a flag that is off.
+        Returns int64[0, R] if no pods are ignored, so that the feature costs nothing when it is off.
         """
         if not self._skips:
             return self._nothing
@@ -155,10 +155,10 @@ class ScaleDown:
         )
 
     def look(self, now_ns: int, kept: Kept, sizes: Ints) -> None:
-        """Find out which nodes could go now; those that could before stay unneeded since then.
+        """Recompute the unneeded nodes. A node that stays unneeded keeps its timer.
 
-        kept  : room that pods without a node will take: it is promised to nobody else
-        sizes : int64[G]
+        reserved : capacity reserved for pending pods
+        sizes    : int64[G]  target size of each group
         """
         if self.tries_again_ns() <= now_ns:
             self._remembered = {node: until for node, until in self._remembered.items() if until > now_ns}
@@ -170,18 +170,18 @@ class ScaleDown:
             self._unneeded, self._since[could] = could, since_ns
 
     def tries_again_ns(self) -> int:
-        """When a node that couldn't be emptied is tried again."""
+        """Return when the next unremovable node is due for a recheck."""
         return min(self._remembered.values(), default=NEVER)
 
     def utilization(self, node: int) -> float:
-        """The larger share of cpu and memory that is requested, of a GPU node that of GPUs; else NaN."""
+        """Return the larger of CPU and memory utilization, GPU utilization for a GPU node, or NaN if unknown."""
         left_out = self._left_out(np.array([node]))
         return float(kernels.scale_down.utilization(node, self._snapshot.nodes(), left_out, 0, self._eligible))
 
     def _candidates(self, kept: Kept, sizes: Ints) -> Ints:
-        """int64[]: nodes that are worth trying: first those that were unneeded, then by row.
+        """Return the eligible nodes: those already unneeded first, then the others by row.
 
-        Those of a group that may not shrink aren't: who leaves them would look for room on nodes that could go.
+        Nodes of a group at its minimum size are excluded, because their pods would take capacity on removable nodes.
         """
         idle = self._idle[: self._state.node_count].copy()
         idle[self._out()] = False
@@ -196,15 +196,17 @@ class ScaleDown:
         return rows
 
     def _out(self) -> Ints:
-        """int64[]: nodes that aren't worth trying, whatever runs there; some twice."""
+        """Return the nodes that are ineligible whatever their utilization, possibly with duplicates."""
         out = np.array([*self._gone(), *self._remembered], dtype=np.int64)
         disabled = self._state.node_label(SCALE_DOWN_DISABLED)
         return out if disabled is None else np.concatenate([out, np.flatnonzero(disabled.equals("true"))])
 
     def idle_at_most(self, sizes: Ints) -> tuple[npt.NDArray[np.float64], Ints] | None:
-        """float64[N]: how much of the larger share of some resources, int64[.], may be requested of a node that comes
-        to be worth trying, -1 where that doesn't matter; None if some node is unneeded already, or holds GPUs, or if
-        some pods don't count."""
+        """Return the utilization at which each node becomes eligible, and the resource rows that count.
+
+        The thresholds are float64[N], with -1 for nodes that cannot become eligible. Returns None if a node is already
+        unneeded, a group has GPUs, or some pods are ignored or expendable.
+        """
         if len(self._unneeded) or self._gpu.any() or self._skips or self._running.some_are_expendable:
             return None
         of = self._provider.group_of()
@@ -216,12 +218,15 @@ class ScaleDown:
 
     @property
     def may_look_later(self) -> bool:
-        """Whether `look` finds the same once bare pods have come and ended: it asks nothing that nobody remembers."""
+        """Whether a deferred `update_unneeded` gives the same result after bare pods arrive and finish.
+
+        This holds if it depends only on what the snapshot can replay.
+        """
         by_policy = self._policy.scores or np.count_nonzero(self._fits.relational)
         return not (by_policy or self._budgets.protect_bare_pods or self._skips or self._running.some_are_expendable)
 
     def _could_go(self, candidates: Ints, kept: Kept, now_ns: int) -> Ints:
-        """Those whose pods could all run elsewhere, one after another; the others aren't tried again for a while."""
+        """Simulate drains in order and return the removable candidates. Delay the recheck of the others."""
         candidates, rows, begins = self._snapshot.line_up(candidates, kept)
         kinds = self._running.owned_kinds(rows)
         guards, allowed = self._guarded(rows, now_ns)
@@ -237,8 +242,10 @@ class ScaleDown:
         return np.asarray(candidates[goes])
 
     def _guarded(self, rows: Ints, now_ns: int) -> tuple[Mask, Ints]:
-        """bool[B, n]: those of these pods that a disruption budget protects, by budgets that have some;
-        int64[B]: how many each lets go now."""
+        """Return the pods that each relevant disruption budget covers, and its allowed disruptions.
+
+        The shapes are bool[B, n] and int64[B], over the budgets that cover at least one of these pods.
+        """
         among = self._budgets.among(rows)
         guards = np.zeros((len(among), len(rows)), dtype=np.bool_)
         for k, places in enumerate(among.values()):
@@ -250,7 +257,10 @@ class ScaleDown:
     def _try_by_policy(
         self, candidates: Ints, begins: Ints, rows: Ints, kinds: Kinds, kept: Kept, guards: Mask, allowed: Ints
     ) -> Mask:
-        """bool[K]: the same plug-in by plug-in, each node by itself on those that are left."""
+        """Return which candidates are removable, bool[K], using the policy's plugins.
+
+        Each node is drained separately onto the nodes that remain.
+        """
         turn, moves = np.repeat(np.arange(len(candidates)), np.diff(begins)), kinds == MOVES
         goes = np.ones(len(candidates), dtype=np.bool_)
         goes[turn[kinds > STAYS]] = False
@@ -276,21 +286,25 @@ class ScaleDown:
                     moved = np.concatenate([moved, mine[~np.isin(mine, kept.pods)]])
         return goes
 
-    # -- who may go now ---------------------------------------------------------------------
+    # -- nodes that are due for deletion ----------------------------------------------------
 
     def overdue(self, now_ns: int) -> Ints:
-        """int64[]: the nodes that have been unneeded for long enough."""
+        """Return the nodes that have been unneeded for long enough."""
         nodes = self._unneeded
         return nodes[self._kept_until_ns() < now_ns] if len(nodes) else nodes
 
     def _kept_until_ns(self) -> Ints:
-        """int64[K], of the unneeded nodes; by whether they are ready now, which is what the next look will find."""
+        """Return when each unneeded node's timer expires, given the readiness that the next scan will see."""
         nodes = self._unneeded
         ready = _IS_READY.take(self._state.node_state[nodes])
         return np.asarray(self._since[nodes] + self._spans.take(2 * self._provider.group_of()[nodes] + ready))
 
     def due(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
-        """What goes now, within group minima and the budget. sizes, ongoing : int64[G]; in_progress : empty, drained"""
+        """Select the nodes to delete now, within the minimum group sizes and the deletion budget.
+
+        sizes, ongoing : int64[G]  target size and deletions in progress of each group
+        in_progress    : numbers of empty-node deletions and drains in progress
+        """
         empty, drain = self._ready_to_go(overdue, (sizes - ongoing - self._least).tolist())
         atomic = {
             group.name: AtomicGroup(int(sizes[number]), int(sizes[number] - self._provider.upcoming()[number]))
@@ -300,15 +314,15 @@ class ScaleDown:
         return crop_to_budget(self._rules.budget, empty, drain, atomic, *in_progress)
 
     def due_from_ns(self, next_ns: int, sizes: Ints, ongoing: Ints) -> int:
-        """No node goes before this instant, whatever looks from `next_ns` on find, while groups are of these sizes."""
+        """Return the earliest time at which scans from `next_ns` on can delete a node, at these group sizes."""
         mine = sizes - ongoing > self._least
         known = self._kept_until_ns()[mine.take(self._provider.group_of()[self._unneeded])]
         return 1 + int(known.min(initial=next_ns + self._spans[mine].min(initial=NEVER - 1 - next_ns)))
 
     def _ready_to_go(self, nodes: Ints, left: list[int]) -> tuple[list[GroupNodes], list[GroupNodes]]:
-        """By group, those without pods and those with: the domain's `removable` for all at once.
+        """Split nodes by group into empty nodes and nodes to drain. Batch form of the domain's `removable`.
 
-        left : how many of each group may go
+        remaining : how many nodes each group may lose
         """
         of, held = self._provider.group_of()[nodes].tolist(), self._snapshot.held(nodes)[0].tolist()
         sorts: tuple[dict[int, list[int]], ...] = {}, {}
@@ -325,5 +339,5 @@ class ScaleDown:
 
 def _spans(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:
     pairs = (group.unready_ns, rules.unready_ns), (group.unneeded_ns, rules.unneeded_ns)
-    # A time of 0 is over at once.
+    # A time of 0 expires immediately.
     return [(default if own is None else own) or -1 for own, default in pairs]

@@ -1,4 +1,4 @@
-"""How cluster-autoscaler grows a cluster: which pods no node helps, which groups would, and the expander's choice."""
+"""Scale-up planning of cluster-autoscaler: find the pods that need new nodes, estimate each group and choose one."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _DESCRIBED: Final = "node(s) didn't match the pod's tolerations or affinity"
 
 @dataclass(frozen=True)
 class ScaleUpLimits:
-    """max_nodes_total : of the cluster, 0 for no limit; max_nodes_per_scale_up : of one step"""
+    """The maximum cluster size (0 for no limit), and the maximum number of nodes in one scale-up."""
 
     max_nodes_total: int = 0
     max_nodes_per_scale_up: int = 1000
@@ -46,15 +46,15 @@ class ScaleUpLimits:
 
 @dataclass(frozen=True, eq=False)
 class ScaleUpPlan:
-    """What should be launched, and for whom.
+    """The result of scale-up planning.
 
-    group, count : -1 and 0 for nothing
-    helped       : int64[]  pods that would run on the new nodes
-    kept         : pods for whom there is room, and where; without those whose nodes are on their way
-    unhelped     : int64[]  pods that no group can help now
-    reasons      : of each group that didn't help, by number
-    options      : how many groups would help
-    too_early    : nobody asks yet, as more may come soon; nor does any node go meanwhile
+    group, count : the group and the number of nodes to add; -1 and 0 if there is no scale-up
+    helped       : int64[.]  pods that would run on the new nodes
+    reserved     : pods that fit on existing nodes, and those nodes; excludes pods that fit on upcoming nodes
+    unhelped     : int64[.]  pods that no group can run now
+    reasons      : by group index, why the group could not run a pod
+    options      : number of groups that could run some pod
+    too_early    : whether all pods are too new, which postpones both scale-up and scale-down
     """
 
     group: int
@@ -67,7 +67,7 @@ class ScaleUpPlan:
     too_early: bool = False
 
     def told(self) -> str:
-        """Why no group helps: "2 max node group size reached, 1 Insufficient cpu"."""
+        """Summarize why no group fits, as in "2 max node group size reached, 1 Insufficient cpu"."""
         counts = Counter(self.reasons.values())
         return ", ".join(f"{count} {reason}" for reason, count in sorted(counts.items(), key=lambda one: one[::-1]))
 
@@ -76,7 +76,7 @@ _NO_PLAN: Final = ScaleUpPlan(-1, 0, _NOBODY, NOTHING_KEPT, _NOBODY)
 
 
 class ScaleUp:
-    """Plans a step. choose : picks one of several options, None for none."""
+    """Plans one scale-up. `expander` chooses among the expansion options, or returns None."""
 
     def __init__(
         self,
@@ -106,14 +106,14 @@ class ScaleUp:
         self._rooms: Ints = np.array([group.template.room for group in provider.groups], dtype=np.int64)
 
     def plan(self, pod_rows: Ints, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
-        """What should be launched for these pods, which want nodes. Reads only.
+        """Plan a scale-up for these pending pods, without changing the state.
 
-        unready : by number, groups that may not grow, as too many of their nodes aren't ready
+        unready : by group index, whether the group has too many unready nodes to scale up
         """
         if not len(pod_rows):
             return _NO_PLAN
         pods, promised = self._without_promised(pod_rows)
-        # As int32 the lowest priority has no negative.
+        # Use ~ because negating the lowest int32 priority overflows.
         pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
         nodes = self._room_anyway(pods, self._fits.class_of(pods), promised)
         nowhere = nodes < 0
@@ -128,17 +128,17 @@ class ScaleUp:
             return ScaleUpPlan(-1, 0, _NOBODY, kept, _NOBODY, too_early=True)
         return self._best(left, self._fits.class_of(left), kept, now_ns, unready)
 
-    # -- who needs new nodes ------------------------------------------------------------
+    # -- pods that need new nodes -------------------------------------------------------
 
     def upcoming(self) -> Upcoming:
-        """The nodes that were asked for, and who may use them; none where pods may wait for a device."""
+        """Return the upcoming nodes and the pods that may use them, or none if GPU devices are tracked."""
         if self._has_devices:
             return NONE_UPCOMING
         fits = self._fits
         return Upcoming(self._snapshot.upcoming(), self._rooms, fits.classes(), fits.request, fits.on_template)
 
     def _without_promised(self, pods: Ints) -> tuple[Ints, Kept]:
-        """The others, and those that others make room for now: each comes to the node that it was promised."""
+        """Return the pods without a live nominated node, and reservations for those that have one."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
         promised = nodes >= 0
         if not np.count_nonzero(promised):
@@ -147,7 +147,7 @@ class ScaleUp:
         return pods[~promised], Kept(pods[promised], nodes[promised])
 
     def _room_anyway(self, pods: Ints, classes: Codes32, promised: Kept) -> Ints:
-        """int64[n]: where each has room on nodes that are there, or after them those that were asked for; else -1."""
+        """Place the pods on existing nodes, then on upcoming nodes. Return each pod's node, or -1."""
         coming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
         if self._slow(classes):
             groups, state = self._provider.groups, self._state
@@ -158,7 +158,7 @@ class ScaleUp:
     def _slow(self, classes: Codes32) -> bool:
         return bool(self._policy.scores) or self._fits.any_relational(classes)
 
-    # -- what each group would do ---------------------------------------------------------
+    # -- expansion options ----------------------------------------------------------------
 
     def _best(self, pods: Ints, classes: Codes32, kept: Kept, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
         members: dict[int, list[int]] = {}
@@ -193,11 +193,11 @@ class ScaleUp:
         return ScaleUpPlan(number, best.node_count, pods[helped], kept, unhelped, reasons, len(options))
 
     def sizes(self) -> Ints:
-        """int64[G]: nodes of each group, those asked for included."""
+        """Return the target size of each group, int64[G], which includes upcoming nodes."""
         return self._snapshot.upcoming() + self._snapshot.counts().by_group
 
     def _most(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
-        """How many nodes the group may get, and why it may get none."""
+        """Return how many nodes may be added to the group, and the reason if that is 0."""
         if self._backoff.holds(group.name, now_ns):
             return 0, _BACKOFF
         room = group.max_size - int(sizes[number])
@@ -216,7 +216,10 @@ class ScaleUp:
     def _estimate(
         self, group: ManagedGroup, number: int, pods: Ints, members: dict[int, list[int]], most: int
     ) -> tuple[int, Ints]:
-        """How many nodes, and which of the pods (by index) would run there. members : of each class, as they come"""
+        """Return the number of nodes needed, and the indices of the pods that they would run.
+
+        members : the pod indices of each class, in input order
+        """
         classes = [*members]
         order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
         kinds, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
@@ -240,7 +243,7 @@ class ScaleUp:
         )  # fmt: skip
         return int(used), placed.tolist()
 
-    # -- telling ---------------------------------------------------------------------------
+    # -- expander inputs and reasons -------------------------------------------------------
 
     def _shape(self, pod_class: int) -> PodShape:
         if pod_class not in self._shapes:
@@ -253,13 +256,13 @@ class ScaleUp:
         return NodeShape(int(has[0]), int(has[1]), int(has[2]), group.template.labels)
 
     def _option(self, group: ManagedGroup, number: int, count: int, classes: Codes32) -> ExpansionOption:
-        # Names and shapes stand for their class: no object a pod.
+        # Pods of one class share a shape, which avoids creating one per pod.
         kinds = sorted(classes.tolist())
         names, shapes = tuple(f"class-{c}" for c in kinds), tuple(self._shape(c) for c in kinds)
         return ExpansionOption(group.name, count, names, shapes, self._node_shapes[number], gpu=group.gpu)
 
     def _why_not(self, group: ManagedGroup, number: int, pod_class: int) -> str:
-        """What the first of the pods lacks of the group's nodes."""
+        """Return why a pod class does not fit the group's nodes."""
         if not self._fits.on_template[pod_class, number]:
             return _DESCRIBED
         request, room = self._fits.request[pod_class], group.template.room

@@ -1,1 +1,1 @@
-"""Karpenter as a loop: batches of pods get nodes of types narrowed pod by pod, and nodes that cost too much go."""
+"""The Karpenter controller: provisioning of NodeClaims for batches of pending pods, and node disruption."""

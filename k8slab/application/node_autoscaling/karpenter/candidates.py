@@ -1,4 +1,4 @@
-"""Which nodes Karpenter may disrupt now, and why it may not the others."""
+"""Find Karpenter's disruption candidates, and record why other nodes are blocked."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, NodeBudget, allowed_for
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
-# A pod that came, was told to go, or went counts for consolidate_after.
+# Pod events that restart a node's consolidate_after timer.
 _POD_EVENTS = np.isin(VERBS, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
 _NODE_ADDED = VERBS.index("NODE_ADDED")
 _NOT_READY, _UNKNOWN = map(NODE_STATES.index, (NodeState.NOT_READY, NodeState.UNKNOWN))
@@ -30,8 +30,11 @@ _NOT_READY, _UNKNOWN = map(NODE_STATES.index, (NodeState.NOT_READY, NodeState.UN
 class Candidates(NamedTuple):
     """Nodes that may be disrupted now.
 
-    rows   : int64[N]     pool : int64[N]     price : float64[N] an hour     cost : float64[N] of the disruption
-    movers : int64[N]     how many pods would have to move
+    rows       : int64[N]
+    pool       : int64[N]
+    price      : float64[N]  per hour
+    cost       : float64[N]  disruption cost
+    pod_counts : int64[N]    number of pods to reschedule
     """
 
     rows: Ints
@@ -42,20 +45,20 @@ class Candidates(NamedTuple):
 
     @property
     def empty(self) -> Mask:
-        """bool[N]: nobody would have to move."""
+        """bool[N]: the nodes that have no pods to reschedule."""
         return np.asarray(self.movers == 0)
 
     def take(self, places: Ints | slice) -> Candidates:
-        """Some of them, in this order."""
+        """Return the candidates at these indices, in that order."""
         rows, pool, price, cost, movers = self
         return Candidates(rows[places], pool[places], price[places], cost[places], movers[places])
 
 
 class CandidateFinder:
-    """Looks at nodes and what happened on them.
+    """Finds disruption candidates from the nodes and their recent pod events.
 
-    marked : gives bool[N], nodes that are on their way out
-    utc    : gives the date of a time in ns, for budgets with a schedule
+    marked : returns the nodes that are marked for deletion, bool[N]
+    starts : the UTC date at time 0, for budgets with a schedule
     """
 
     def __init__(
@@ -80,18 +83,18 @@ class CandidateFinder:
         self._touched: Ints = np.zeros(state.node_count, dtype=np.int64)
         self._nominated: Ints = self._touched.copy()
         self._joined: Ints = self._touched.copy()
-        # Each node's pool, -1 for those of nobody.
+        # Each node's pool, or -1 for an unmanaged node.
         self._pool: Ints = np.zeros(0, dtype=np.int64)
         self._activity: dict[NodeBudget, tuple[bool, int]] = {}
         self._after = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
-        # Names of nodes that are left alone, and why, as found the last time.
+        # The blocked nodes of the last `find`, by row, with the reason.
         self.blocked: dict[int, str] = {}
         self.changes_ns = NEVER
-        # Of each pool, its nodes and those of them that are disrupted or not ready, since the last look.
+        # By pool: the node count, and the count of disrupted or unready nodes. Cached until the next `find`.
         self._counted: tuple[list[int], list[int]] | None = None
 
     def heed(self, done: Record) -> None:
-        """Take note of when pods came and went, and nodes joined."""
+        """Record the times of pod events and node additions."""
         self._grow()
         if _NODE_ADDED in done.verb.tobytes():
             joined = done.verb == _NODE_ADDED
@@ -102,7 +105,7 @@ class CandidateFinder:
         np.maximum.at(self._touched, nodes[counts], done.at_ns[counts])
 
     def nominate(self, node_rows: Ints, until_ns: int) -> None:
-        """Pods were planned to go to these nodes: they are left alone for a while."""
+        """Protect nodes from disruption until `until_ns`, because pending pods are planned for them."""
         self._grow()
         self._nominated[node_rows] = until_ns
 
@@ -118,15 +121,18 @@ class CandidateFinder:
     # -- candidates -----------------------------------------------------------------------------
 
     def _managed(self) -> Mask:
-        """bool[N]: nodes that are there, and of a pool."""
+        """Return which nodes are alive and belong to a pool, bool[N]."""
         self._grow()
         return np.asarray(self._state.node_alive & (self._pool >= 0))
 
     def find(self, now_ns: int, among: Ints | None = None) -> Candidates:
-        """All of them by row, or those among some nodes in their order; fills `blocked` and `changes_ns`, when that may
-        become otherwise by time alone, for the nodes that it looked at."""
+        """Return all candidates by row, or those in `among` in the order given.
+
+        For the nodes examined, this sets `blocked`, and sets `next_change_ns` to the earliest time at which the result
+        can change without any event.
+        """
         self._counted, self.blocked = None, {}
-        # Also those that take no pods, as they were cordoned or aren't ready: upstream asks for neither.
+        # As upstream, cordoned and unready nodes can be candidates.
         able = self._managed() & ~self._marked()
         alone = self._state.node_label(DO_NOT_DISRUPT)
         if alone is not None:
@@ -141,7 +147,7 @@ class CandidateFinder:
         return self._made(nodes[able[nodes]] if self.blocked else nodes)
 
     def _not_before_ns(self, nodes: Ints) -> Ints:
-        """int64[n]: when each of these may be disrupted at the earliest."""
+        """Return the earliest time at which each of these nodes may be disrupted."""
         touched = self._touched[nodes]
         quiet = touched + np.minimum(self._after[self._pool[nodes]], NEVER - touched)
         return np.asarray(np.maximum(quiet, self._nominated[nodes]))
@@ -153,7 +159,7 @@ class CandidateFinder:
                 able[node] = False
 
     def _block_by_pods(self, able: Mask, nodes: Ints) -> None:
-        """nodes : those that some pod holds; the first that does is named"""
+        """Block these nodes, each of which has a blocking pod. The reason names the first such pod."""
         if not len(nodes):
             return
         rows, home = self._pods.on(nodes)
@@ -180,7 +186,7 @@ class CandidateFinder:
                 ready_ns = state.pod_ready_ns[self._budgets.members(number)]
                 self.changes_ns = min(self.changes_ns, int(ready_ns[ready_ns > now_ns].min(initial=NEVER)))
         held_by = np.bincount(np.fromiter(chain.from_iterable(among.values()), dtype=np.int64))
-        # The eviction API refuses them, whatever their budgets allow.
+        # The eviction API rejects a pod with several budgets, whatever they allow.
         for place in np.flatnonzero(held_by > 1).tolist():
             why = f"several pdbs prevent pod evictions: {state.pod_name(int(rows[place]))}"
             self._block(able, nodes[place : place + 1], why)
@@ -190,25 +196,27 @@ class CandidateFinder:
         return Candidates(nodes, self._pool[nodes], price, 1.0 + burden.cost[nodes], burden.movers[nodes])
 
     def older_than(self, spans_ns: Ints, now_ns: int) -> Candidates:
-        """Nodes older than their pool's span, and not on their way out yet."""
+        """Return the nodes that have reached their pool's maximum age and are not marked for deletion."""
         nodes = np.flatnonzero(self._managed() & ~self._marked())
         return self._made(nodes[now_ns - self._joined[nodes] >= spans_ns[self._pool[nodes]]])
 
     def consolidatable(self, found: Candidates) -> Ints:
-        """int64[]: places of those whose pool lets nodes with pods go."""
+        """Return the indices of non-empty candidates whose pool allows consolidating them."""
         allowed = np.array([pool.consolidation != WHEN_EMPTY for pool in self._pools], dtype=np.bool_)
         return np.flatnonzero(~found.empty & allowed[found.pool])
 
     def pool_totals(self, number: int) -> tuple[float, float]:
-        """What a pool's nodes cost an hour, and what disrupting all of them would."""
+        """Return the total hourly price and the total disruption cost of a pool's nodes."""
         nodes = self._made(np.flatnonzero(self._managed() & (self._pool == number)))
         return float(nodes.price.sum()), float(nodes.cost.sum())
 
     # -- budgets ----------------------------------------------------------------------------------
 
     def allowed(self, reason: str, now_ns: int) -> dict[int, int]:
-        """How many more nodes of each pool may be disrupted for this reason, at the instant of the last `find`; lowers
-        `changes_ns`."""
+        """Return how many more nodes of each pool may be disrupted for a reason, as of the last `find`.
+
+        Lowers `next_change_ns` to the next change in a budget's schedule.
+        """
         nodes, disrupted = self._counted = self._counted or self._count()
         return {
             number: max(0, allowed_for(reason, self._active(one, now_ns), nodes[number]) - disrupted[number])
@@ -217,7 +225,7 @@ class CandidateFinder:
 
     def _count(self) -> tuple[list[int], list[int]]:
         there, state = self._managed(), self._state.node_state
-        # A node that somebody cordoned is neither being disrupted nor NotReady, and uses up nothing.
+        # A cordoned node is neither being disrupted nor NotReady, so it does not use the budget.
         busy = there & (self._marked() | (state == _NOT_READY) | (state == _UNKNOWN))
         pools = [self._pool == number for number in range(len(self._pools))]
         each = ([int(np.count_nonzero(nodes & mine)) for mine in pools] for nodes in (there, busy))

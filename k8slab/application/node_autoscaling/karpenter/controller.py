@@ -1,4 +1,4 @@
-"""Karpenter as a loop: it launches nodes for batches of pods, and takes away those that cost more than they should."""
+"""The Karpenter controller, which provisions nodes for batches of pending pods and disrupts nodes to lower cost."""
 
 from __future__ import annotations
 
@@ -41,8 +41,16 @@ STARTS: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday
 
 @dataclass(frozen=True)
 class KarpenterConfig:
-    """idle_ns, most_ns : of a batch; retry_ns : a pod that still waits opens one again; poll_ns : how often nodes are
-    looked at; validation_ns : a decision is looked at again after so long; starts : the date of time 0"""
+    """Controller settings.
+
+    idle_ns, max_ns     : idle and maximum duration of a batch window
+    retry_ns            : delay after which a pod that is still pending opens another batch
+    poll_ns             : interval between disruption scans
+    validation_ns       : delay before a disruption command is validated and executed
+    registration_ns     : a launched node that has not joined after this time is abandoned
+    respect_preferences : False for the preference policy Ignore
+    starts              : the UTC date at time 0
+    """
 
     idle_ns: int = IDLE_NS
     most_ns: int = MOST_NS
@@ -57,7 +65,7 @@ class KarpenterConfig:
 
 @dataclass(frozen=True, eq=False)
 class _Replacing:
-    """A command whose replacement has yet to come."""
+    """A disruption command that waits for its replacement node."""
 
     number: int
     command: Command
@@ -66,12 +74,13 @@ class _Replacing:
 
 @dataclass
 class _Looking:
-    """Where the disruption loop is: the next look, or a command to be looked at again."""
+    """The state of the disruption loop: its next scan, or a command that awaits validation."""
 
     next_ns: int
     command: Command | None = None
     method: int = 0
-    # The state's version and the nodes that came at the last look that found nothing, and until when it would again.
+    # The state version and upcoming node count of the last scan that found no command. While both are unchanged, that
+    # result holds until `until_ns`.
     fruitless: tuple[int, int] = (-1, 0)
     until_ns: int = 0
     numbers: int = 0
@@ -81,12 +90,13 @@ class _Looking:
 class Karpenter:
     """Keeps node pools as small as the pods allow.
 
-    waiting : gives int64[], the pods that found no node
-    pools   : in the order they are asked; pool_of : of each of the provider's groups, as an index into pools
+    unschedulable : returns the unschedulable pods, int64[n]
+    pools         : in order of precedence
+    pool_of       : index into `pools` for each of the provider's groups
 
-    Pods that come wake it once they found no node, and nodes that join if it waits for them as replacements; nothing
-    else but time does. Limits on how long upstream may
-    compute aren't here, as no virtual time passes meanwhile; nor is drift, as pools don't change during a run.
+    The controller runs on timers, when a pod becomes unschedulable, and when a replacement node joins. Upstream's
+    computation timeouts are not modeled, because computation takes no simulated time. Drift is not modeled, because
+    pools do not change during a run.
     """
 
     rank: int = Rank.AUTOSCALING
@@ -141,12 +151,12 @@ class Karpenter:
         self._batches = NO_BATCHES
         self._known: Ints = np.zeros(0, dtype=np.int64)
         self._new = False
-        # Whether nodes on their way out held pods when a batch was last looked at.
+        # Whether nodes marked for deletion had pods to reschedule at the last batch.
         self._holding = False
         self._looking = _Looking(config.poll_ns)
         self._seen = state.version
 
-    # -- the loop -----------------------------------------------------------------------------
+    # -- controller interface -----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         self._look_who_waits()
@@ -156,17 +166,22 @@ class Karpenter:
         return min(at_ns for at_ns in times if at_ns is not None)
 
     def _again_ns(self) -> int:
-        """When a batch is opened though nobody came: those who have no place yet, or lose theirs, are looked at again,
-        and the nodes that were planned for them are left alone for longer."""
+        """Return when to open a batch even if no new pod arrives.
+
+        The batch retries pods that are pending or on draining nodes, and extends the nomination of their nodes.
+        """
         return self._window.last_ns + self._config.retry_ns if len(self._known) or self._holding else NEVER
 
     @property
     def heeds_nodes(self) -> bool:
-        """Nodes go once their replacement is there."""
+        """Whether to watch nodes. A replaced node is drained as soon as its replacement joins."""
         return bool(self._looking.replacing)
 
     def rounds(self, now_ns: int) -> Rounds | None:
-        """Until when only pods that wait matter, and how; None if something is to be done now."""
+        """Return the batch timing for a fast-forward interval, or None if work is due now.
+
+        Until the interval ends, only pending pods affect this controller.
+        """
         due_ns = self.next_ns(now_ns)
         if due_ns is not None and due_ns <= now_ns:
             return None
@@ -182,7 +197,7 @@ class Karpenter:
         return Rounds(next_ns, 0, min(ends), NO_ROUNDS.most, NO_ROUNDS.shared, self._batches)
 
     def skip_rounds(self, before_ns: int) -> None:
-        """Pods that found no node meanwhile are in the batch as if it had been woken by each."""
+        """Update the batch window as if each pod that became unschedulable had triggered the controller."""
         opened_ns, last_ns = self._batches.times.tolist()
         if last_ns > self._window.last_ns:
             self._window.trigger(opened_ns)
@@ -219,11 +234,11 @@ class Karpenter:
         self._new = False
 
     def _unplaced(self, now_ns: int) -> tuple[Ints, Ints]:
-        """int64[], pods that wait; int64[], pods that nodes on their way out still hold, and may let go some day."""
+        """Return the pending pods, and the pods on marked nodes that no disruption budget blocks forever."""
         rows, _ = self._pods.movers(self._termination.marked().nonzero()[0])
         return self._waiting(), rows[~self._budgets.holds_for_good(rows, now_ns)]
 
-    # -- nodes on their way out ----------------------------------------------------------------
+    # -- node replacement and termination ------------------------------------------------------
 
     def _is_settled(self, one: _Replacing) -> bool:
         return one.launched.node_row >= 0 or one.launched.ended_ns != NEVER
@@ -261,14 +276,14 @@ class Karpenter:
             held = self._disruption.still_holds(command, self._launcher.usable(now_ns), now_ns)
             if held is None:
                 self._teller.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
-            # After a command upstream starts again with the first method at once, else it goes on with the next one.
+            # As upstream: restart from the first method after executing a command, else try the next method.
             looking.method = 0 if held is not None and self._execute(held, now_ns) else looking.method + 1
         looking.command = self._next_command(now_ns)
         wait_ns = self._config.poll_ns if looking.command is None else self._config.validation_ns
         looking.next_ns = now_ns + wait_ns
 
     def _next_command(self, now_ns: int) -> Command | None:
-        """What the first method proposes that proposes anything, from the one on whose turn it is."""
+        """Return the first command that a disruption method proposes, starting at the current method."""
         looking = self._looking
         key = (self._state.version, int(self._provider.upcoming().sum()))
         if key == looking.fruitless and now_ns < looking.until_ns:
@@ -288,7 +303,7 @@ class Karpenter:
         return None
 
     def _execute(self, command: Command, now_ns: int) -> bool:
-        """Mark the nodes, ask for the replacement, and let them go once it is there. False if none can be had."""
+        """Mark the nodes, and drain them once any replacement has joined. Return False if its launch fails."""
         self._looking.numbers += 1
         number = self._looking.numbers
         if command.options is not None and self._trials.is_over_limits(command.options):
@@ -313,7 +328,7 @@ class Karpenter:
         return True
 
     def _expire(self, now_ns: int) -> None:
-        """Nodes that are too old go at once, whatever budgets say."""
+        """Drain expired nodes immediately, regardless of the node pools' disruption budgets."""
         spans = [pool.expire_after_ns for pool in self._pools]
         if min(spans) == NEVER:
             return

@@ -1,4 +1,7 @@
-"""What Karpenter does about nodes that cost more than they should: one method after another, one command at a time."""
+"""Karpenter's disruption methods: emptiness, multi-node consolidation and single-node consolidation.
+
+The methods are tried in this order, and produce one command at a time.
+"""
 
 from __future__ import annotations
 
@@ -51,10 +54,11 @@ _BUDGET: Final = "the pool's disruption budget allows none now"
 
 @dataclass(frozen=True, eq=False)
 class Command:
-    """Nodes that should go, and what replaces them.
+    """A disruption command: the nodes to delete, and their replacement.
 
-    options : bool[G], what the replacement may be; None for none
-    savings : of price an hour, at least; cost : of the disruption
+    savings : reduction of the hourly price if the cheapest option is launched
+    cost    : disruption cost
+    options : bool[G]  launch options of the replacement, or None if there is no replacement
     """
 
     method: str
@@ -65,14 +69,14 @@ class Command:
 
     @property
     def reason(self) -> str:
-        """As budgets and events call it."""
+        """The disruption reason that budgets and events use."""
         return REASON[self.method]
 
 
 class Disruption:
-    """Finds commands, and says whether one still holds.
+    """Proposes and validates disruption commands.
 
-    unplaced : gives int64[], pods that wait, and int64[], pods of nodes that are on their way out, at a time
+    unplaced : takes a time, and returns the pending pods and the pods on nodes that are marked for deletion
     """
 
     def __init__(
@@ -102,7 +106,7 @@ class Disruption:
         self._why = np.array([reasons.number(_WHY.get(outcome, "")) for outcome in range(max(_WHY) + 1)])
 
     def look(self, now_ns: int) -> Candidates:
-        """The candidates now, by price over disruption cost."""
+        """Start a scan, and return the candidates by decreasing price / disruption cost."""
         found = self._find(now_ns)
         self._reasons.begin()
         blocked = self._finder.blocked
@@ -115,7 +119,7 @@ class Disruption:
         return self._finder.find(now_ns, among)
 
     def propose(self, method: str, found: Candidates, usable: Mask, now_ns: int) -> Command | None:
-        """What this method would do about these candidates."""
+        """Return the command that a method proposes for these candidates, or None."""
         allowed = self._finder.allowed(REASON[method], now_ns)
         if method == EMPTINESS:
             return self._emptiness(found, allowed)
@@ -133,7 +137,7 @@ class Disruption:
         return self._multi(chosen, usable) if method == MULTI else self._single(chosen, usable)
 
     def still_holds(self, command: Command, usable: Mask, now_ns: int) -> Command | None:
-        """The command, or what is left of it; None if what it was based on is no more."""
+        """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
         if command.method == EMPTINESS:
             nodes = self._find(now_ns, np.sort(command.nodes.rows))
             return self._emptiness(nodes, self._finder.allowed(command.reason, now_ns))
@@ -166,7 +170,10 @@ class Disruption:
     # -- consolidation ----------------------------------------------------------------------------
 
     def _scene(self, found: Candidates, usable: Mask) -> tuple[Scene, Ints]:
-        """All that must be placed in any case, then these nodes' pods; and the node of each, ascending from -1."""
+        """Build the simulation input from the unplaced pods, followed by the pods of the candidates.
+
+        Also returns each pod's candidate index, which is ascending and is -1 for the unplaced pods.
+        """
         waiting, leaving = self._others = self._others or self._unplaced(self._looked_ns)
         movers, home = self._pods.movers(found.rows)
         counts = (len(waiting), len(leaving), len(movers))
@@ -207,13 +214,13 @@ class Disruption:
         return self._command(SINGLE, nodes, trial)
 
     def _command(self, method: str, nodes: Candidates, trial: Trial) -> Command | None:
-        """What a trial that came out well allows, if it pays and the pools' policies want it."""
+        """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""
         options, price, cost = None, 0.0, float(nodes.cost.sum())
         if trial.claims:
             of = self._provider.group_of()[nodes.rows]
             offerings, claimed = self._offerings, trial.claims[0].options
             if offerings.spot[of].all() and (claimed & offerings.spot).any():
-                # Where spot could come, nothing else replaces spot: upstream asks before it looks at prices.
+                # As upstream, only spot replaces spot if a spot option fits, and this is decided before prices.
                 claimed = claimed & offerings.spot
             options = cheaper_options(
                 claimed, offerings.price, offerings.kind, offerings.kind[of], nodes.price
@@ -230,7 +237,7 @@ class Disruption:
         return Command(method, nodes, float(nodes.price.sum()) - price, cost, options)
 
     def _is_balanced(self, nodes: Candidates, price: float) -> bool:
-        """Whether each pool with the Balanced policy finds its share of the move worth it."""
+        """Return whether each pool with the Balanced policy accepts its share of the move."""
         for number in sorted({*nodes.pool.tolist()}):
             pool = self._pools[number]
             if pool.consolidation != BALANCED:

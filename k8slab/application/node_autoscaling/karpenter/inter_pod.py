@@ -1,4 +1,4 @@
-"""What the pods of a scene ask of one another and prefer, written down once for all trials on it."""
+"""Encode inter-pod constraints and preferences once for all scheduling simulations on the same input."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Company(NamedTuple):
-    """The arguments of `kernels.node_autoscaling.node_claims_inter_pod` that are a scene's."""
+    """The arguments of the `node_claims_inter_pod` kernel that depend only on the simulation input."""
 
     wishes: Wishes
     hosts: Hosts
@@ -33,7 +33,10 @@ class Company(NamedTuple):
 
 
 def alike(pods: PodColumns) -> tuple[npt.NDArray[np.int32], Ints]:
-    """int32[P] a number for pods that no other pod tells apart and that want the same; int64[K] one of each."""
+    """Group pods with equal namespace, labels, spec and tolerations.
+
+    Returns the kind of each pod, int32[P], and one representative of each kind, int64[K].
+    """
     said: list[Codes[Any]] = [pods.namespaces, pods.specs, pods.tolerations, *pods.labels.values()]
     return grouped(np.column_stack([column.codes for column in said]).astype(np.int64))
 
@@ -49,11 +52,15 @@ def company_of(
     kind: npt.NDArray[np.int32],
     pods: Preferences,
 ) -> Company:
-    """The tables for a policy whose filters look at ports, spreading and company alone.
+    """Build the tables for a policy whose only filters are host ports, topology spread and pod affinity.
 
-    nodes   : that are there           coming : that follow them      of_node : int64[M], the scene's nodes among both
-    options : what could be launched   domains : int64[G], and an empty node of each
-    kind    : int32[P], of the scene's pods; pods : one of each kind
+    nodes    : existing nodes
+    upcoming : upcoming nodes, which follow them
+    of_node  : int64[M]  index of each simulated node among both
+    options  : template of each launch option
+    domains  : the topology domain of each option, int64[G], and an empty node for each domain
+    kind     : int32[P]  kind of each simulated pod
+    pods     : one pod of each kind
     """
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Hosts
 
@@ -74,7 +81,7 @@ def company_of(
 def _wishes(
     snapshot: Snapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: Preferences, first: int
 ) -> Wishes:
-    """key : int64[2, .]; first : the first host that is empty"""
+    """Encode the relaxation steps. `key` is int64[2, .], and `first` is the first empty host."""
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Wishes
 
     wanted: dict[Description, int] = {}
@@ -90,7 +97,7 @@ def _wishes(
     return Wishes(
         kind, np.array(step), np.array(voice), np.ascontiguousarray(key[:, voices].T), own,
         np.array([pods.wants_others(one) for one in range(pods.count)], dtype=np.bool_), np.array(label),
-        # How an empty node is described is told by the options.
+        # Empty hosts always match: their labels and taints are checked per option.
         np.array([matching(one, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for one in wanted]),
         np.array([matching(one, options) for one in wanted]),
     )  # fmt: skip
@@ -112,7 +119,7 @@ def _counts(snapshot: Snapshot, rows: int) -> Counts:
 
 
 def _lost(snapshot: Snapshot) -> Ints:
-    """int64[T, H]: what the pods on each host count."""
+    """Return the contribution of each host's pods to each counter, int64[T, H]."""
     lost = np.zeros((len(snapshot.counters), len(snapshot.nodes)), dtype=np.int64)
     for row, counter in zip(lost, snapshot.counters, strict=True):
         np.add.at(row, snapshot.placed.node_rows, counter.gain[snapshot.bound.kin])

@@ -1,4 +1,4 @@
-"""Nodes are launched: the cheapest option that can be had, the next one where the cloud refuses."""
+"""Launch the cheapest available option of a NodeClaim, and fall back to the next if the cloud rejects it."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 
-# An option that was refused isn't asked for again for so long; a node that isn't there after so long is given up.
+# How long a rejected option stays unavailable, and how long a launched node may take to join.
 UNAVAILABLE_NS: Final = 180 * SECOND_NS
 REGISTRATION_NS: Final = 900 * SECOND_NS
 
 
 class Launcher:
-    """Asks a provider for nodes, one at a time, and remembers what it refused."""
+    """Launches nodes one at a time, and tracks the options that the provider rejected."""
 
     def __init__(
         self, fleet: Fleet, provider: NodeProviderPort, offerings: Offerings, registration_ns: int = REGISTRATION_NS
@@ -37,7 +37,7 @@ class Launcher:
         self._least_limit = int(min(self._limit.min(), self._most.min()))
 
     def usable(self, now_ns: int) -> Mask:
-        """bool[G]: options that aren't known to be refused, of types and groups that aren't at their limit."""
+        """Return the options, bool[G], that were not recently rejected and are below their type and group limits."""
         if self._fleet.at_most() < self._least_limit:
             return self._until_ns <= now_ns
         sizes = self._fleet.sizes()
@@ -46,12 +46,12 @@ class Launcher:
         return np.asarray((self._until_ns <= now_ns) & ~full)
 
     def changes_ns(self, now_ns: int) -> int:
-        """When something that was refused may be had again; NEVER if all can."""
+        """Return when the next rejected option becomes available again, or NEVER."""
         later = self._until_ns[self._until_ns > now_ns]
         return int(later.min()) if len(later) else NEVER
 
     def launch(self, options: Mask, now_ns: int) -> tuple[int, LaunchedPort | None, list[int]]:
-        """The option taken, the node that comes, and the options that were refused; -1 and None if none can be had."""
+        """Return the launched option, its node and the rejected options. The first two are -1 and None on failure."""
         refused: list[int] = []
         for option in self._offerings.ranked(options & self.usable(now_ns)).tolist():
             launched = self._provider.launch(option, 1, now_ns)
@@ -62,6 +62,6 @@ class Launcher:
         return -1, None, refused
 
     def give_up_late(self, now_ns: int) -> Ints:
-        """int64[]: options of which nodes haven't come in time, one entry a node; they are given up."""
+        """Abandon the nodes that did not join in time, and return the option of each."""
         late = [one for one in self._provider.take_refusals(now_ns - self._registration_ns, now_ns) if one.late]
         return np.array([one.group for one in late for _ in range(one.count)], dtype=np.int64)

@@ -1,4 +1,9 @@
-"""The nodes that are there, among all that ever were: by row, and by name, as pods are tried on them."""
+"""An index of the live nodes, sorted by name, which is the order in which Karpenter tries them.
+
+An update reads only the nodes that changed, and inserts new nodes into the sorted order. Deleted nodes remain in the
+order until they exceed 20% of the live nodes, and it is then rebuilt. For each pod class, no schedulable node before
+its search start fits the class.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +19,13 @@ from k8slab.domain.ports import ClusterStatePort
 
 
 class Fleet:
-    """In step with a state in which thousands of nodes come and go: looks at what changed alone.
+    """The live nodes in name order, with their free capacity.
 
-    heeded  : the version of the state that `fits` was told of
-
-    by_name : int64[M]     nodes in the order upstream tries them, some among them that went
-    place   : int64[N]     where each row stands there, anything for those that don't
-    free    : int64[F, R]  what each row has left; there are more rows than nodes
-    start   : int64[C]     no open node before this place has room for a class of `fits`
+    feasibility_version : the state version that the feasibility cache has applied
+    by_name  : int64[M]     node rows in name order, including some deleted nodes
+    position : int64[N]     index of each row in `by_name`; undefined for rows that are not in it
+    free     : int64[F, R]  free capacity by row, followed by spare rows
+    start    : int64[C]     search start of each pod class, as an index into `by_name`
     """
 
     def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits) -> None:
@@ -37,7 +41,7 @@ class Fleet:
         self.free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
 
     def rows(self) -> Ints:
-        """int64[n]: nodes that are there, by row."""
+        """Return the rows of the live nodes, in ascending order."""
         new = np.arange(self._listed, self._state.node_count)
         self._listed += len(new)
         rows = np.concatenate([self._rows, new]) if len(new) else self._rows
@@ -46,19 +50,19 @@ class Fleet:
         return self._rows
 
     def at_most(self) -> int:
-        """No group has more nodes, with those that come."""
+        """Return an upper bound on the size of any group, including upcoming nodes."""
         return self._state.node_count + int(self._provider.upcoming().sum())
 
     def sizes(self) -> Ints:
-        """int64[G]: how many nodes each of the provider's groups has, with those that come."""
+        """Return the size of each of the provider's groups, int64[G], including upcoming nodes."""
         of = self._provider.group_of()[self.rows()]
         there: Ints = np.bincount(of[of >= 0], minlength=len(self._provider.groups))
         return there + self._provider.upcoming()
 
-    # -- keeping in step --------------------------------------------------------------------
+    # -- incremental updates ----------------------------------------------------------------
 
     def sync(self, spare: int) -> None:
-        """Read what changed. spare : so many rows of `free` are wanted beyond those of nodes"""
+        """Apply state changes, and make sure that `free` has `spare` rows after those of the nodes."""
         state, request = self._state, self._fits.request
         read = (state.version, self.heeded, len(request))
         if read == self._read_last and state.node_count + spare <= len(self.free):
@@ -67,7 +71,7 @@ class Fleet:
         if len(request) > len(self.start):
             self.start = np.pad(self.start, (0, len(request) - len(self.start)))
         nodes = state.record(self._seen).places(state.pod_node)
-        # What `fits` hasn't been told of yet is looked at again once it has.
+        # Events that the feasibility cache has not applied yet are read again after it has.
         self._seen = self.heeded
         if state.node_count + spare > len(self.free):
             self.free = np.zeros((2 * (state.node_count + spare), len(state.schema)), dtype=np.int64)
@@ -92,7 +96,7 @@ class Fleet:
         self._number()
 
     def _name(self, new: Ints) -> None:
-        """One by one they are put where they belong: to sort thousands would take longer than a plan."""
+        """Insert new nodes one by one, because sorting thousands of names takes longer than a simulation."""
         for row in new[self._state.node_alive[new]].tolist():
             name = self._state.node_name(row)
             place = bisect(self._names, name)

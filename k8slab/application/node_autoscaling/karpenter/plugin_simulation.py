@@ -1,5 +1,8 @@
-"""Simulated scheduling for pods that look at other pods or prefer something: the rules of kernels.node_autoscaling.node_claims, plug-in by
-plug-in, one pod after another."""
+"""Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
+
+It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. Consolidation with only
+built-in filters and no GPU devices uses the compiled `node_claims_inter_pod` kernel instead.
+"""
 
 from __future__ import annotations
 
@@ -41,28 +44,28 @@ if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import Scene
     from k8slab.kernels.node_autoscaling.node_claims_columns import Pods
 
-# As kernels.node_autoscaling.node_claims has them.
+# Copies of the constants in kernels.node_claims, whose import would load numba.
 PENDING, LEAVING, MOVING = range(3)
 STUCK, MANY, UPCOMING = -1, -2, -3
 
 
 class RelationalTrials:
-    """Answers as kernels.node_autoscaling.node_claims.schedule does.
+    """The counterpart of `kernels.node_claims.schedule` for relational pods.
 
-    A pod's preferences are rules at first. One that fits nowhere gives up one after another, see `relaxations`, before
-    the next pod's turn. If it still has no place and wants others near or spread, it is tried again after all others,
-    with all that it prefers: they may have found a place meanwhile. A full round that changes nothing is the last.
+    A pod's preferences start as requirements. If it does not fit, they are relaxed one at a time (see `relaxations`)
+    before the next pod is tried. If it still does not fit and has pod affinity or spread constraints, it is retried
+    after all other pods, with its preferences restored. The simulation ends after a full pass that places no pod.
 
-    Which domain (zone, rack, ...) a new node is in must be known before pods that compare domains can be counted
-    there. So a new node's options are of one domain from its first pod on, that of the cheapest option which will do;
-    upstream leaves it open for pods that don't mind.
+    Pods can be counted on a NodeClaim only if its topology domain (zone, rack, ...) is known. The first pod therefore
+    fixes the claim to the domain of its cheapest feasible option. Upstream leaves the domain open for pods that do not
+    constrain it.
     """
 
     def __init__(
         self, policy: Policy, state: ClusterStatePort, provider: NodeProviderPort, offerings: Offerings, *,
         relaxing: Relaxing,
     ) -> None:  # fmt: skip
-        # Descriptions and room are looked at by option: a new node has many.
+        # Static filters and capacity are checked per option, because a claim has several.
         by_option = (NodeResourcesFit, GpuDeviceFit)
         self._gpu_filters = gpu_filters(policy) if tracks_devices(policy) else []
         kept = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, by_option)))
@@ -77,10 +80,13 @@ class RelationalTrials:
     def run(
         self, scene: Scene, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool, most: int
     ) -> tuple[int, Ints, Mask]:
-        """How many claims or how it failed, int64[P] the targets, bool[claims, G] their options.
+        """Return the claim count or a failure code, the targets and the options of each claim.
 
-        queue : places among the scene's pods, by their turns; marked : bool[N], nodes that count as away, with their
-        pods; closed : more of them, as the scene numbers nodes
+        The targets are int64[P], and the options bool[claims, G].
+
+        queue  : indices into the input's pods, in scheduling order
+        marked : bool[N]  nodes that are treated as removed, with their pods
+        closed : further removed nodes, as indices into the input's nodes
         """
         state, gpu = self._state, self._gpu_filters
         if gpu and not asked_units(state.schema.names, state.pod_request[scene.rows[queue]]).any():
@@ -99,7 +105,7 @@ class RelationalTrials:
     def _at_once(
         self, scene: Scene, queue: Ints, marked: Mask, closed: Sequence[int]
     ) -> tuple[int, Ints, Mask]:
-        """The same in one compiled call: Karpenter tries each of its nodes so, again and again."""
+        """Run the simulation in one kernel call. Consolidation repeats it for every candidate at every scan."""
         from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_in_company
 
         if self._written is None or self._written[0] is not scene.pods:
@@ -127,7 +133,10 @@ class RelationalTrials:
 
 
 class _Suitable(NamedTuple):
-    """What a pod may use now, room apart. columns : bool[], of the snapshot; nodes : bool[M]; options : bool[G]"""
+    """The targets that pass a pod's filters, ignoring capacity.
+
+    `columns` is a mask over the snapshot's nodes, `nodes` is bool[M], and `options` is bool[G].
+    """
 
     columns: Mask
     nodes: Mask
@@ -135,7 +144,7 @@ class _Suitable(NamedTuple):
 
 
 class _World:
-    """The nodes that are there, those that come, those that are wanted, and an empty one of each domain."""
+    """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain."""
 
     def __init__(
         self, policy: Policy, nodes: NodeColumns, pods: Preferences, offerings: Offerings, provider: NodeProviderPort,
@@ -167,11 +176,11 @@ class _World:
         self._renew()
 
     def options(self) -> Mask:
-        """bool[claims, G]"""
+        """Return the remaining options of each claim, bool[claims, G]."""
         return np.array(self.left, dtype=np.bool_).reshape(len(self.left), len(self._offerings.pool))
 
     def place_all(self, *, strict: bool, most: int) -> int:
-        """Find them places; gives how many claims there are, or how it failed."""
+        """Place all pods, and return the number of claims or a failure code."""
         must = (self._duty != PENDING) & strict
         waiting, in_vain = deque(range(len(must))), 0
         while in_vain < len(waiting):
@@ -193,7 +202,7 @@ class _World:
         return STUCK if must[list(waiting)].any() else len(self.left)
 
     def _place(self, pod: int, step: Step, *, strict: bool, most: int) -> int:
-        """Find it a place that is as a step wants it; gives 0, or how it failed."""
+        """Place a pod under the requirements of one relaxation step. Return 0 or a failure code."""
         scene, c = self._scene, self._class[pod]
         suits, request = self._suitable(step, c), self._request[c]
         if suits is None:
@@ -243,12 +252,12 @@ class _World:
         return False
 
     def _holds(self, c: int, used: Ints) -> Mask:
-        """bool[G]: options with room for a class beside what is used."""
+        """Return the options, bool[G], that fit a pod of class c in addition to `used`."""
         request = self._request[c]
         return np.asarray(((request <= 0) | (used + request <= self._offerings.room)).all(axis=1))
 
     def _new(self, c: int, suits: _Suitable) -> Mask | None:
-        """bool[G]: the options of a new node, of the first pool that has some, in one domain."""
+        """Return the options of a new claim, bool[G], from one domain of the first pool that fits, or None."""
         offerings = self._offerings
         for k in range(len(self._remaining)):
             able = suits.options & self._holds(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
@@ -281,8 +290,11 @@ class _World:
         self._snapshot.assume(pod, self._at[target])
 
     def _renew(self) -> None:
-        """The snapshot with the claims that there are by now, and with empty nodes of each domain: the first stays so,
-        the others become claims, as a snapshot for each claim would cost more than all else."""
+        """Rebuild the snapshot with the current claims and several empty nodes per domain.
+
+        The first empty node of a domain stays empty. The others become later claims, because a rebuild for each claim
+        would dominate the run time.
+        """
         claims, domains = len(self._claims), len(self._spare)
         first = len(self._nodes) + len(self._coming)
         spare = [
@@ -291,7 +303,7 @@ class _World:
         ]  # fmt: skip
         columns = with_templates(self._nodes, [*self._coming, *self._claims, *spare])
         self._snapshot = self._policy.snapshot(columns, self._pods.columns)
-        # Those that come follow on those that ever were, as in the scene.
+        # As in the simulation input, upcoming nodes follow all node rows of the state.
         self._at = [*self._scene.nodes.row.tolist(), *range(first, first + claims)]
         self._empty = [list(range(first + claims + domain, len(columns), domains)) for domain in range(domains)]
         placed = np.flatnonzero(self.target >= 0)
@@ -302,7 +314,10 @@ class _World:
 def _domains(
     templates: Sequence[NodeTemplate], offerings: Offerings, nodes: NodeColumns, pods: PodColumns
 ) -> tuple[Ints, list[NodeTemplate]]:
-    """int64[G], options that no pod here could tell apart by where they are; and an empty node of each such domain."""
+    """Group the options by pool and by the topology labels that the pods' constraints use.
+
+    Returns the domain of each option, int64[G], and an empty node for each domain.
+    """
     keys = sorted({key for spec in (*nodes.bound_specs, *pods.specs.values) if spec for key in _topology_keys(spec)})
     values = [
         (pool, *(template.labels.get(key) for key in keys))
@@ -321,7 +336,7 @@ def _topology_keys(spec: PodSpec) -> set[str]:
     keys = {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
     spread = {one.topology_key for one in spec.spread if one.hard}
     if spread:
-        # Nodes that the pod may not use don't count.
+        # A spread constraint ignores nodes that the pod may not use, so these keys matter too.
         keys |= {key for key, _ in spec.node_selector}
         keys |= {rule.key for term in spec.node_required or () for rule in term.expressions}
     return (keys | spread) - {HOSTNAME}

@@ -1,4 +1,4 @@
-"""The pods that hold nodes, as Karpenter sees them: who blocks a node, and what each one's eviction costs."""
+"""Karpenter's view of bound pods: which pods block disruption, and what each eviction costs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_co
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.compiled import grouped
 
-# Why a pod blocks its node, in the words of Karpenter's events.
+# Why a pod blocks its node, worded like Karpenter's events.
 BLOCKED_BY: Final = {
     UNSAFE: f"pod has {DO_NOT_DISRUPT}",
     BARE: "pod has no controller, and evict_bare_pods is off",
@@ -35,10 +35,11 @@ BLOCKED_BY: Final = {
 
 
 class Burden(NamedTuple):
-    """What the pods of each node come to.
+    """Per-node totals over the node's pods.
 
-    movers : int64[>= N]  how many would need another     cost : float64[>= N]  of evicting these
-    is_held : bool[>= N]  one of them has it left alone
+    pod_counts : int64[>= N]    number of pods to reschedule
+    cost       : float64[>= N]  eviction cost of those pods
+    is_blocked : bool[>= N]     whether a pod blocks disruption
     """
 
     movers: Ints
@@ -47,13 +48,13 @@ class Burden(NamedTuple):
 
 
 class DisruptedPods(PodKinds):
-    """PodKinds by Karpenter's rules: pods on local disks and system pods move like all others.
+    """Drain statuses by Karpenter's rules: pods with local storage and system pods do not block.
 
-    numbered : int64[n] pod rows -> bool[n], stateful sets' pods
+    stateful : maps pod rows to a mask of StatefulSet pods
     """
 
     _cost: npt.NDArray[np.float64] = np.zeros(0)
-    # Pods that come back when they are gone, not before; and those that go with their node but mustn't be disturbed.
+    # Pods that are recreated only after they terminate, and node-bound pods that have do-not-disrupt.
     _returns = _guards = np.zeros(0, dtype=np.bool_)
 
     def __init__(
@@ -68,29 +69,29 @@ class DisruptedPods(PodKinds):
         self._numbered = numbered
         self._by_node, self._moved = PodsByNode(state), state.version
         self._burden = Burden(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
-        # The version of the state that it was summed up for.
+        # The state version for which the node costs were computed.
         self._summed: int | None = None
 
     def on(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """As PodsByNode.on, of now."""
+        """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
         if self._moved != self._state.version or self._summed is None:
             self._by_node.move(self._state.record(self._moved))
             self._moved = self._state.version
         return self._by_node.on(nodes)
 
     def movers(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """The same of those pods that need another node if theirs goes."""
+        """Return the result of `pods_on` for only the pods that need another node if theirs is removed."""
         rows, home = self.on(nodes)
         move = self._move(rows)
         return rows[move], home[move]
 
     def _move(self, rows: Ints) -> npt.NDArray[np.bool_]:
-        # In the place of most that leave others wait already, or run.
+        # Most terminating pods already have a pending or running replacement.
         kinds = self.owned_kinds(rows)
         return np.asarray((kinds == MOVES) & ((self._state.pod_leaving[rows] == 0) | self._returns[rows]))
 
     def burden(self) -> Burden:
-        """Of now; only nodes on which something happened are summed up anew."""
+        """Return the current per-node totals. Only nodes with new events are recomputed."""
         state, count = self._state, self._state.node_count
         if self._summed == state.version:
             return self._burden
@@ -106,7 +107,7 @@ class DisruptedPods(PodKinds):
         return burden
 
     def holds(self, rows: Ints) -> Kinds:
-        """int8[n]: as `kinds`, but UNSAFE also for those that would go with their node, yet have it left alone."""
+        """Return `statuses`, but with UNSAFE for node-bound pods that have do-not-disrupt."""
         kinds = self.kinds(rows)
         kinds[self._guards[rows] & (self._state.pod_leaving[rows] == 0)] = UNSAFE
         return kinds
@@ -137,7 +138,7 @@ class DisruptedPods(PodKinds):
 
 
 def _whole(text: str | None) -> int:
-    """A deletion cost; what is no whole number counts as none, as upstream's does."""
+    """Parse a deletion cost. As upstream, a value that is not an integer counts as 0."""
     try:
         return int(text or 0)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Node pools and what could be launched from them, as the loop wants them."""
+"""Node pools and their launch options, in the form that the Karpenter controller uses."""
 
 from __future__ import annotations
 
@@ -21,13 +21,17 @@ UNDERUTILIZED: Final = "WhenEmptyOrUnderutilized"
 BALANCED: Final = "Balanced"
 POLICIES: Final = (WHEN_EMPTY, UNDERUTILIZED, BALANCED)
 CAPACITY_TYPE: Final = "karpenter.sh/capacity-type"
-# A limit that nothing reaches; sums of it and real amounts stay within int64.
+# An unreachable limit, small enough that adding real amounts to it does not overflow int64.
 UNLIMITED: Final = 2**61
 
 
 @dataclass(frozen=True, eq=False)
 class Pool:
-    """limits : int64[R], UNLIMITED where there is none; the times NEVER for never; k : the Balanced policy's"""
+    """The settings of a node pool. A duration of NEVER disables its feature.
+
+    limits : int64[R]  UNLIMITED for a resource without a limit
+    k      : parameter of the Balanced policy
+    """
 
     name: str
     limits: Ints
@@ -41,12 +45,14 @@ class Pool:
 
 @dataclass(frozen=True, eq=False)
 class Offerings:
-    """What could be launched: one option a group of the provider, by number.
+    """The launch options. Option g corresponds to the provider's node group g.
 
-    pool     : int64[G]     its node pool, in the order they are asked
-    kind     : int64[G]     its instance type          spot : bool[G]
-    room     : int64[G, R]  for pods of an empty node  capacity : int64[G, R]  what counts against limits
-    price    : float64[G]   an hour
+    pool      : int64[G]     node pool; pools are numbered in order of precedence
+    kind      : int64[G]     instance type, as an index into `kinds`
+    spot      : bool[G]
+    available : int64[G, R]  free capacity of an empty node
+    capacity  : int64[G, R]  amount that counts against the pool's limits
+    price     : float64[G]   per hour
     """
 
     pool: Ints
@@ -59,7 +65,7 @@ class Offerings:
 
     @classmethod
     def of(cls, provider: NodeProviderPort, pool_of: Sequence[int]) -> Offerings:
-        """pool_of : of each group"""
+        """Build the options from a provider's groups. `pool_of` is the pool index of each group."""
         groups: tuple[ManagedGroup, ...] = provider.groups
         kinds = tuple(dict.fromkeys(group.kind for group in groups))
         return cls(
@@ -73,12 +79,12 @@ class Offerings:
         )
 
     def told(self, options: npt.NDArray[np.bool_]) -> str:
-        """Their types for people: "general-4, general-8 and 3 more"."""
+        """Format the instance types of these options, as in "general-4, general-8 and 3 more"."""
         names = list(dict.fromkeys(self.kinds[kind] for kind in self.kind[self.ranked(options)].tolist()))
         shown = ", ".join(names[:3])
         return f"{shown} and {len(names) - 3} more" if len(names) > 3 else shown
 
     def ranked(self, options: npt.NDArray[np.bool_]) -> Ints:
-        """int64[]: their numbers, the cheapest first."""
+        """Return the indices of these options, cheapest first."""
         rows = np.flatnonzero(options)
         return rows[np.argsort(self.price[rows], kind="stable")]

@@ -1,4 +1,4 @@
-"""What pods that are tried still prefer."""
+"""The relaxation steps of the pods in a scheduling simulation."""
 
 from __future__ import annotations
 
@@ -17,24 +17,28 @@ from k8slab.domain.taints import avoided
 
 
 class Description(NamedTuple):
-    """What a node must be. terms : it matches each; tolerated : its PreferNoSchedule taints are, None for any"""
+    """Requirements on a node's labels and taints.
+
+    terms     : the node must match each term
+    tolerated : tolerations that must cover its PreferNoSchedule taints, or None to ignore those taints
+    """
 
     terms: tuple[NodeTerm, ...]
     tolerated: Tolerations | None
 
 
 class Step(NamedTuple):
-    """What a pod wants of a place, all in all. rows : of the columns, all of which it must suit"""
+    """The requirements of one relaxation step. A node must pass the filters for all `rows` of the pod columns."""
 
     rows: list[int]
     node: Description
 
 
 class Preferences:
-    """What each of some pods prefers. Where that is about other pods, a copy of the pod has it as a rule.
+    """The relaxation steps of some pods. An inter-pod preference becomes a requirement on a copy of the pod.
 
-    count   : of the pods
-    columns : of the pods, and then of the copies
+    count   : number of pods
+    columns : the pods, followed by the copies
     """
 
     def __init__(self, state: ClusterStatePort, rows: Ints, relaxing: Relaxing) -> None:
@@ -63,19 +67,19 @@ class Preferences:
             self.columns = replace(state.pod_columns(np.concatenate([rows, rows[owners]])), specs=specs)
 
     def steps(self, pod: int) -> list[Step]:
-        """All that it wants, then one thing less each time."""
+        """Return a pod's relaxation steps, strictest first."""
         return self._steps[pod]
 
     def wants_others(self, pod: int) -> bool:
-        """Whether pods that find a place can make one for it; to all else they only leave less."""
+        """Return whether placing other pods can make this pod feasible, so that a retry is worthwhile."""
         spec = self.columns.spec(pod)
-        # All but the last required term are tried together with all preferences alone.
+        # Required node terms other than the last are tried only with all preferences in force.
         held = self._relaxing.wishes and len(spec.node_required or ()) > 1
         return bool(spec.affinity or (held and spec.near_preferred)) or any(one.hard or held for one in spec.spread)
 
 
 def matching(wanted: Description, nodes: NodeColumns) -> Mask:
-    """bool[N]: nodes that are as wanted."""
+    """Return which nodes meet the requirements, bool[N]."""
     found = np.ones(len(nodes), dtype=np.bool_)
     for term in wanted.terms:
         found &= node_term_mask(term, nodes.labels, nodes.names)

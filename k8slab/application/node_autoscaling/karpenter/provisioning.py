@@ -1,4 +1,4 @@
-"""A batch of pods gets nodes: which ones are launched, for whom, and who can't be helped."""
+"""Provision nodes for a batch of pods, and report the pods that no instance type can run."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ _LIMITS = "would exceed the pool's limits"
 
 
 class Provisioner:
-    """Launches nodes for pods that wait. most_ns : of a batch; nodes that pods are planned for are left alone twice
-    as long"""
+    """Launches nodes for pending pods.
+
+    batch_max_ns : maximum batch duration; a nominated node is protected for twice as long, and for at least 10 s
+    """
 
     def __init__(
         self,
@@ -47,16 +49,16 @@ class Provisioner:
         self._promised: Ints = np.zeros(0, dtype=np.int64)
 
     def provision(self, waiting: Ints, leaving: Ints, now_ns: int) -> None:
-        """Plan for these, launch what is wanted, and tell of those who can't be helped."""
+        """Simulate scheduling for these pods, launch the NodeClaims, and report the pods that do not fit."""
         if not len(waiting) + len(leaving):
             return
         usable = self._launcher.usable(now_ns)
         key = (self._state.version, self._provider.upcoming().tobytes(), usable.tobytes())
         if key != self._last:
-            # The same pods on the same nodes would be answered the same.
+            # An unchanged input would give the same plan.
             self._last = key
             self._plan(waiting, leaving, usable, now_ns)
-        # Later than the nodes that were launched for the last batch are ready, at best.
+        # In the best case, the nomination lasts until the nodes launched for the last batch are ready.
         self._finder.nominate(self._promised, now_ns + max(2 * self._most_ns, 10 * 10**9))
 
     def _plan(self, waiting: Ints, leaving: Ints, usable: Mask, now_ns: int) -> None:
@@ -82,7 +84,7 @@ class Provisioner:
             self._teller.unhelped(pods[classes == pod_class], self._why_not(pod_class, usable), now_ns)
 
     def _why_not(self, pod_class: int, usable: Mask) -> str:
-        """What each instance type lacks for this class: "3 Insufficient cpu, 1 can't be had now"."""
+        """Summarize why the launch options reject a pod class, as in "3 Insufficient cpu"."""
         request, room = self._trials.request[pod_class], self._offerings.room
         described = self._trials.on_option(pod_class)
         counts: Counter[str] = Counter()

@@ -1,4 +1,4 @@
-"""Why nodes are left alone: thousands of them at each look, of which few have a new reason."""
+"""Track why nodes are not disrupted. A scan covers thousands of nodes, so only changed reasons are reported."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from k8slab.domain.arrays import Ints
 
 
 class Reasons:
-    """What was last said of each node, and what somebody was told of it; reasons are numbered as they come."""
+    """Each node's reason in the current scan, and its last reported reason. Reasons are interned as IDs."""
 
     def __init__(self) -> None:
         self._texts = [""]
@@ -17,22 +17,22 @@ class Reasons:
         self._told: Ints = np.zeros(0, dtype=np.int64)
 
     def number(self, text: str) -> int:
-        """What stands for a reason."""
+        """Return the ID of a reason."""
         found = self._numbers.setdefault(text, len(self._texts))
         if found == len(self._texts):
             self._texts.append(text)
         return found
 
     def begin(self) -> None:
-        """Another look: nothing is said yet."""
+        """Start a new scan."""
         self._said.clear()
 
     def say(self, rows: Ints, why: str | Ints) -> None:
-        """These nodes are left alone; why : for all of them, or int64[n] numbers."""
+        """Record why these nodes are kept. `reason` is one text for all of them, or their IDs, int64[n]."""
         self._said.append((rows, np.full(len(rows), self.number(why)) if isinstance(why, str) else why))
 
     def news(self) -> tuple[Ints, list[str]]:
-        """Nodes of which something else was said than told, in the order they were first spoken of; now it is told."""
+        """Return the nodes whose reason changed, in recording order, with the reasons. Mark them as reported."""
         if not self._said:
             return np.zeros(0, dtype=np.int64), []
         rows, numbers = (np.concatenate(column) for column in zip(*self._said, strict=True))
@@ -46,7 +46,7 @@ class Reasons:
         return new, [self._texts[number] for number in last[new].tolist()]
 
     def forget(self, row: int) -> None:
-        """Something else became of this node: why it is left alone is news again."""
+        """Clear a node's last reported reason, so that its next reason is reported."""
         if row < len(self._told):
             self._told[row] = 0
 

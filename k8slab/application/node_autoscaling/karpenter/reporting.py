@@ -1,4 +1,4 @@
-"""What Karpenter tells: steps of scaling, disruptions and why nodes are kept, pods that it can't help."""
+"""Record Karpenter's scaling actions, disruption decisions and unschedulable pods."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 
 
 class Teller:
-    """Writes to the sink; what was told of a node or a pod isn't told again until it is otherwise."""
+    """Writes to the event sink. A reason for a node or a pod is written again only when it changes."""
 
     def __init__(
         self, name: str, state: ClusterStatePort, sink: EventSinkPort, provider: NodeProviderPort, offerings: Offerings,
@@ -34,25 +34,25 @@ class Teller:
     # -- scaling ----------------------------------------------------------------------------------
 
     def launched(self, option: int, pods: int, reason: str, now_ns: int) -> None:
-        """A node was asked for."""
+        """Record that a node was requested."""
         self._step("scale-up", option, pods, -1, reason, now_ns)
 
     def refused(self, options: Sequence[int], now_ns: int) -> None:
-        """The cloud hasn't these now."""
+        """Record that the cloud rejected these options."""
         for option in options:
             self._step("scale-up-failed", option, 0, -1, "the cloud has no such instance now", now_ns)
 
     def late(self, option: int, now_ns: int) -> None:
-        """A node was given up."""
+        """Record that a node did not join in time."""
         self._step("scale-up-failed", option, 0, -1, "the node hasn't come in time", now_ns)
 
     def none_left(self, claim: Claim, now_ns: int) -> None:
-        """A node that should be launched can't be of any of its types now."""
+        """Record that none of a NodeClaim's options could be launched."""
         reason = f"no instance type would do: {int(claim.options.sum())} can't be had now"
         self.unhelped(claim.pods, reason, now_ns)
 
     def removed(self, node: int, reason: str, now_ns: int) -> None:
-        """A node is gone."""
+        """Record that a node was removed."""
         self._reasons.forget(node)
         self._step("removed", int(self._provider.group_of()[node]), 0, node, reason, now_ns)
 
@@ -65,7 +65,7 @@ class Teller:
     # -- disruptions --------------------------------------------------------------------------------
 
     def command(self, number: int, command: Command, decision: str, detail: str, now_ns: int) -> None:
-        """A command was carried out, or came to nothing."""
+        """Record that a command was executed, failed or became invalid."""
         types = "" if command.options is None else self._offerings.told(command.options)
         nodes = command.nodes
         self._disruption(
@@ -75,12 +75,12 @@ class Teller:
             self._going(nodes, f"{command.reason}: {command.method}", now_ns)
 
     def expired(self, number: int, nodes: Candidates, now_ns: int) -> None:
-        """Nodes are too old."""
+        """Record that nodes expired."""
         self._disruption(number, "expiration", "Expired", "delete", nodes, 0.0, "", "", now_ns)
         self._going(nodes, "Expired", now_ns)
 
     def kept(self, found: Candidates, now_ns: int) -> None:
-        """Nodes are left alone, and why."""
+        """Record the nodes whose reason for not being disrupted has changed."""
         rows, why = self._reasons.news()
         if not len(rows):
             return
@@ -114,7 +114,7 @@ class Teller:
     # -- pods ---------------------------------------------------------------------------------------
 
     def unhelped(self, pods: Ints, reason: str, now_ns: int) -> None:
-        """No node could be launched for these."""
+        """Record that no node could be launched for these pods."""
         new = [row for row in pods.tolist() if self._unhelped.get(row) != reason]
         if new:
             self._unhelped.update(dict.fromkeys(new, reason))

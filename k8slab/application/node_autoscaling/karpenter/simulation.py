@@ -1,4 +1,4 @@
-"""Simulated scheduling: where pods would go on the nodes that are there, on those that come, and on new ones."""
+"""Karpenter's scheduling simulation, which places pods on existing nodes, upcoming nodes and new NodeClaims."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ from k8slab.policies.policy import Policy
 
 Duty = npt.NDArray[np.int8]
 __all__ = ["LEAVING", "MOVING", "PENDING", "Claim", "Moves", "Scene", "Trial", "TrialScheduler"]
-# As kernels.node_autoscaling.node_claims has them, which isn't loaded before it is needed.
+# Copies of the constants in kernels.node_claims, which is not imported until it is needed.
 DELETE, REPLACE, NO_ROOM, TOO_MANY, NOT_YET, TOO_DEAR = range(1, 7)
-# Where a pod would go that isn't for a node that is there.
+# Targets of a pod that is not placed on an existing node.
 NOWHERE, COMING, ON_CLAIM = -1, -2, -3
 
 
 @dataclass(frozen=True, eq=False)
 class Claim:
-    """A node that should be launched. options : bool[G], what it may be; pods : int64[n] rows it is for"""
+    """A node to launch, with its launch options, bool[G], and the rows of its pods, int64[n]."""
 
     options: Mask
     pods: Ints
@@ -47,11 +47,12 @@ class Claim:
 
 @dataclass(frozen=True, eq=False)
 class Trial:
-    """What came of a simulated scheduling.
+    """The result of a scheduling simulation.
 
-    pods   : int64[P]  rows in the order they were tried       duty : int8[P]
-    node   : int64[P]  where each would go: a node row, or COMING, ON_CLAIM, NOWHERE
-    claims : new nodes
+    pods   : int64[P]  pod rows in scheduling order
+    role   : int8[P]   PENDING, DRAINING or MOVING
+    node   : int64[P]  each pod's node row, or ON_UPCOMING, ON_CLAIM or UNPLACED
+    claims : the nodes to launch
     """
 
     pods: Ints
@@ -62,10 +63,11 @@ class Trial:
 
 @dataclass(frozen=True, eq=False)
 class Scene:
-    """Pods, nodes and options at one instant, as the kernels want them. Good until the next one is made.
+    """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next is built.
 
-    rows : int64[P]  of the pods          place : int64[N]  where each node row stands among `nodes`
-    slow : whether any of the pods looks at other pods, or prefers something
+    rows       : int64[P]  pod rows
+    position   : int64[N]  index of each node row in `nodes`
+    relational : whether any pod has inter-pod constraints or preferences
     """
 
     rows: Ints
@@ -76,17 +78,18 @@ class Scene:
     slow: bool
 
     def allowed(self, pod_class: int) -> Mask:
-        """bool[M]: which nodes a class may use, as they are described."""
+        """Return which nodes pass the static filters for a pod class, bool[M]."""
         nodes = self.nodes
         there = nodes.on_node[pod_class, nodes.row[: nodes.ready]]
         return np.concatenate([there, nodes.on_new[pod_class, nodes.coming]])
 
 
 class TrialScheduler:
-    """Makes scenes and tries pods on them.
+    """Builds simulation inputs and runs scheduling simulations on them.
 
-    pools  : in the order they are asked; marked : gives bool[N], nodes that are on their way out
-    policy : whose filters are asked where pods look at others, or prefer something
+    pools  : in order of precedence
+    marked : returns the nodes that are marked for deletion, bool[N]
+    policy : supplies the filters for pods with inter-pod constraints or preferences
     """
 
     def __init__(
@@ -115,26 +118,26 @@ class TrialScheduler:
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
         self._keys = [state.schema.index(name) for name in (CPU, MEMORY)]
-        # Of each class, its turn among pods: by cpu, then memory, largest first.
+        # The scheduling rank of each class: by CPU, then by memory, largest first.
         self._turn: Ints = np.zeros(0, dtype=np.int64)
 
     @property
     def request(self) -> Ints:
-        """int64[C, R]: of the classes that scenes speak of."""
+        """int64[C, R]: the request of each pod class."""
         return self._fits.request
 
     def class_of(self, pods: Ints) -> Codes32:
-        """int32[n]"""
+        """Return the class of each of these pods, int32[n]."""
         return self._fits.class_of(pods)
 
     def on_option(self, pod_class: int) -> Mask:
-        """bool[G]: which options a class may use, as they are described."""
+        """Return which options pass the static filters for a pod class, bool[G]."""
         return np.asarray(self._fits.on_template[pod_class])
 
-    # -- scenes -------------------------------------------------------------------------------
+    # -- simulation inputs --------------------------------------------------------------------
 
     def scene(self, pods: Ints, duty: Duty, usable: Mask) -> Scene:
-        """Pods to be placed now. usable : bool[G], options that can be had"""
+        """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
         state, fits, fleet = self._state, self._fits, self._fleet
         classes = fits.class_of(pods)
         coming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
@@ -154,7 +157,7 @@ class TrialScheduler:
         return Scene(pods, asked, nodes, fleet.place, options, slow)
 
     def _turns(self) -> Ints:
-        """int64[C]: by cpu, then memory, largest first; within a turn who came first."""
+        """Return each class's rank, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
         request = self.request
         if len(self._turn) < len(request):
             _, turn = np.unique(-request[:, self._keys], axis=0, return_inverse=True)
@@ -162,7 +165,7 @@ class TrialScheduler:
         return self._turn
 
     def _remaining(self) -> Ints:
-        """int64[K, R]: what each pool's limits leave, with nodes that come counted in, and without those that go."""
+        """Return the unused limits of each pool, int64[K, R]. Upcoming nodes count, and marked nodes do not."""
         if not self._is_limited:
             return self._limits
         offerings, sizes = self._offerings, self._fleet.sizes()
@@ -173,11 +176,11 @@ class TrialScheduler:
         return np.where(self._limits < UNLIMITED, self._limits - used, UNLIMITED)
 
     def is_over_limits(self, options: Mask) -> bool:
-        """Whether the pool of these has more than it may have already."""
+        """Return whether the pool of these options already exceeds its limits."""
         return self._is_limited and bool((self._remaining()[self._offerings.pool[np.argmax(options)]] < 0).any())
 
     def _relieved(self, scene: Scene, closed: Sequence[int]) -> Scene:
-        """The same where these nodes count against no limit."""
+        """Return a copy of the input in which these nodes do not count against their pools' limits."""
         if not self._is_limited or not len(closed):
             return scene
         offerings, remaining = self._offerings, scene.options.remaining.copy()
@@ -186,17 +189,19 @@ class TrialScheduler:
         np.add.at(remaining, offerings.pool[option], offerings.capacity[option])
         return replace(scene, options=scene.options._replace(remaining=remaining))
 
-    # -- trying --------------------------------------------------------------------------------
+    # -- simulations ---------------------------------------------------------------------------
 
     def place(self, scene: Scene) -> Trial:
-        """Where all of them would go; those without a place are left out."""
+        """Simulate provisioning for all pods. Pods that do not fit stay unplaced."""
         found = self._run(scene, np.arange(len(scene.rows)), (), strict=False, most=len(scene.rows))
         assert found is not None
         return found
 
     def without(self, scene: Scene, nodes: Ints, pods: Ints) -> Trial | None:
-        """Where the pods of these nodes would go together with all that must be placed in any case, on one new node at
-        the most; None if they wouldn't. pods : int64[n], places among the scene's"""
+        """Simulate removing `nodes`, with at most one replacement. Return None if the pods do not fit.
+
+        pods : int64[n]  indices into the input's pods: the pods of `nodes`, and those that every simulation includes
+        """
         return self._run(scene, pods, scene.place[nodes].tolist(), strict=True, most=1)
 
     def _run(self, scene: Scene, pods: Ints, closed: Sequence[int], *, strict: bool, most: int) -> Trial | None:
@@ -231,7 +236,10 @@ class TrialScheduler:
         return Trial(pods, scene.pods.duty[queue], node, tuple(claims))
 
     def first_move(self, scene: Scene, moves: Moves, begin: int) -> int:
-        """The first candidate, from `begin` on, without which all would do; their number if none is. Fills `moves`."""
+        """Return the first consolidatable candidate from `begin` on, or the number of candidates.
+
+        The outcomes are written to `search`.
+        """
         if scene.slow:
             return self._first_move_by_policy(scene, moves, begin)
         found: int = kernels.node_claims.first_move(
@@ -258,7 +266,7 @@ class TrialScheduler:
 
 @dataclass(frozen=True, eq=False)
 class Moves:
-    """One candidate after another, for the kernel `first_move`; see there for the columns."""
+    """The arrays of a single-node consolidation search. The `node_claims` kernel documents them."""
 
     nodes: Ints
     price: npt.NDArray[np.float64]
@@ -272,7 +280,10 @@ class Moves:
 
     @classmethod
     def of(cls, scene: Scene, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, home: Ints) -> Moves:
-        """home : int64[P] ascending, the candidate that each pod is on, -1 for those to be placed in any case"""
+        """Build the arrays for these candidates.
+
+        node_index : int64[P]  each pod's candidate, in ascending order; -1 for pods that every simulation includes
+        """
         head = np.bincount(home + 1, minlength=len(node_rows) + 1).cumsum()
         base = int(head[0])
         return cls(

@@ -1,4 +1,7 @@
-"""Nodes on their way out by Karpenter: tainted, emptied by the eviction API for as long as it takes, given back."""
+"""Node termination by Karpenter: taint the node, drain it through the eviction API, then terminate it.
+
+A drain has no timeout unless the pool has a termination grace period.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from k8slab.domain.ports import ClusterStatePort
 
 TAINT: Final = Taint("karpenter.sh/disrupted")
 POLL_NS: Final = 5 * SECOND_NS
-# Pods that are still there so long after their grace go with their node: its kubelet is dead.
+# If pods remain this long after their grace period, the kubelet is presumed dead and the node is removed.
 STUCK_NS: Final = 60 * SECOND_NS
 
 
@@ -30,12 +33,12 @@ class _Going:
     force_ns: int
     next_ns: int
     drained: bool = False
-    # Since when nobody holds it but pods that leave.
+    # Since when the node has had only terminating and node-bound pods.
     leaving_ns: int = NEVER
 
 
 class Termination:
-    """Marks nodes, and empties and ends those that are told to go."""
+    """Marks nodes for deletion, drains them and terminates them."""
 
     def __init__(
         self, state: ClusterStatePort, provider: NodeProviderPort, evictor: Evictor, pods: DisruptedPods
@@ -49,28 +52,28 @@ class Termination:
         self._next_ns: int | None = None
 
     def marked(self) -> npt.NDArray[np.bool_]:
-        """bool[N]: nodes that are going, or will when their replacement is there."""
+        """Return which nodes, bool[N], are being deleted or are waiting for their replacement."""
         missing = self._state.node_count - len(self._is_marked)
         if missing:
             self._is_marked = np.append(self._is_marked, np.zeros(missing, dtype=np.bool_))
         return self._is_marked
 
     def mark(self, node: int) -> None:
-        """Let no more pods come to this node."""
+        """Mark a node for deletion, and taint it so that no more pods are scheduled on it."""
         self.marked()[node] = True
         taints = self._state.node_taints(node)
         if TAINT not in taints:
             self._state.update_node(node, taints=(*taints, TAINT))
 
     def unmark(self, node: int) -> None:
-        """It stays after all."""
+        """Cancel the deletion of a node, and remove its taint."""
         self._is_marked[node] = False
         if self._state.node_alive[node]:
             taints = tuple(taint for taint in self._state.node_taints(node) if taint != TAINT)
             self._state.update_node(node, taints=taints)
 
     def begin(self, node: int, reason: str, now_ns: int, grace_ns: int = NEVER) -> None:
-        """Empty the node and give it back. grace_ns : its pods end without being asked after so long"""
+        """Start to drain and terminate a node. After `grace_ns`, its remaining pods are force-deleted."""
         self.mark(node)
         force_ns = NEVER if grace_ns == NEVER else now_ns + grace_ns
         self._going.setdefault(node, _Going(node, reason, now_ns, force_ns, now_ns))
@@ -80,7 +83,7 @@ class Termination:
         return self._next_ns
 
     def proceed(self, now_ns: int) -> list[tuple[int, str]]:
-        """Go on with those that are due; gives the nodes that are gone, and why they went."""
+        """Advance the terminations that are due. Return the removed nodes with their disruption reasons."""
         if self._next_ns is None or self._next_ns > now_ns:
             return []
         due = [one for one in self._going.values() if one.next_ns <= now_ns]
@@ -97,7 +100,7 @@ class Termination:
             return True
         rows = state.pods_on(one.node)
         kinds = self._pods.kinds(rows)
-        # Those that leave hold the node until they are gone; daemon sets' pods go with it.
+        # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
         held = rows[(kinds != STAYS) | (state.pod_leaving[rows] != 0)]
         one.leaving_ns = min(one.leaving_ns, now_ns) if (kinds == STAYS).all() else NEVER
         if not len(held) or now_ns - one.leaving_ns > self._evictor.grace_ns + STUCK_NS:
@@ -107,7 +110,7 @@ class Termination:
         if now_ns >= one.force_ns:
             self._evictor.delete(held, one.reason, now_ns, grace_ns=0)
         elif not one.drained and not (kinds > STAYS).any():
-            # Pods that mustn't be disturbed are waited for.
+            # The drain starts only when no blocking pod remains.
             one.drained = True
             self._evictor.drain(one.node, one.reason, now_ns)
         one.next_ns = now_ns + POLL_NS if one.force_ns <= now_ns else min(now_ns + POLL_NS, one.force_ns)
