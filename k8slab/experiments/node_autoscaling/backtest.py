@@ -1,4 +1,4 @@
-"""The same time again under other autoscalers: what each costs, how long pods wait, whom it disturbs."""
+"""Replay a simulation under different autoscalers, and compare cost, pending time and evictions."""
 
 from __future__ import annotations
 
@@ -42,27 +42,54 @@ def backtest(
     workers: int | None = None,
     progress: bool = True,
 ) -> Backtest:
-    """Run the same time under each of these autoscalers, once a seed, and compare what came of it.
+    """Replay a simulation under each of several autoscalers, once per seed, and compare the results.
 
-    run         : what is played again: its workloads, faults, policy; until its end, if `until` isn't given
-    autoscalers : name -> an autoscaler, or several that work together; a list takes their own names. One of nodes
-                  stands in place of the run's; all others work beside the run's, so that {"as it is": [], "sized":
-                  VerticalAutoscaler("web")} tells what right-sizing saves
-    seeds       : arrivals, lifetimes, boot times and refusals are functions of the seed, the same for all. The
-                  default 3 give estimates only: a significant difference needs 6 or more (`Backtest.seeds_needed`)
-    slo         : a pod that waits longer for a node has missed it
-    workers     : processes; one a core if not given, once it has lasted some seconds. The result is the same
+    Parameters
+    ----------
+    run : Run or Simulation
+        The simulation to replay, with its workloads, faults and policy.
+    autoscalers : mapping or sequence
+        The variants to compare, by name. A variant is an autoscaler, or a list of autoscalers that run together. In a
+        sequence, variants take the names of their autoscalers. A node autoscaler replaces that of the run, and other
+        autoscalers are added to those of the run. For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
+        measures the savings from right-sizing.
+    seeds : iterable of int, default range(3)
+        The seeds. Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
+        seeds give only estimates: a significant difference needs 6 or more (see `Backtest.seeds_needed`).
+    until : str or float, optional
+        The simulated duration, such as "7d", or in seconds. The default is the duration of the `Run`. Required for a
+        `Simulation`.
+    slo : str or float, default "60s"
+        A pod that is pending for longer than this duration misses the service level objective.
+    workers : int, optional
+        The number of processes. The default is one per core, started once the backtest has run for a few seconds. The
+        result does not depend on it.
+    progress : bool, default True
+        Whether to show a progress bar.
 
-    A run starts on its own cluster; where that isn't made of the autoscaler's groups, on what the groups start with.
-    What ran on the cluster from the start, a dump's pods, runs there too: it waits until there are nodes for it, which
-    counts as waiting, so let groups start with enough of them (`initial`). Daemon sets on most of the cluster's nodes
-    run on all new ones; other daemon sets' pods and static pods are left out.
-    Raises InputError for none to compare, two of one name, one without any autoscaler of nodes, as nothing tells what
-    its nodes cost, and what Simulation can't simulate; Interrupted after Ctrl-C, with what was finished as `partial`.
+    Returns
+    -------
+    Backtest
+        The metrics of each variant and seed.
+
+    Raises
+    ------
+    InputError
+        If there are no variants, two have the same name, or the simulation is invalid. Also if a variant has no node
+        autoscaler, because node prices are then unknown.
+    Interrupted
+        After Ctrl-C. Its `partial` attribute holds the finished runs.
+
+    Notes
+    -----
+    A variant starts on the run's cluster if that consists of the variant's node groups, and otherwise on the initial
+    nodes of its groups. In that case, pods that were bound at the start, such as those of a cluster dump, are pending
+    until there are nodes for them. This counts as pending time, so give the groups enough `initial` nodes. DaemonSets
+    that ran on most of the cluster's nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
     """
     simulation = run.simulation if isinstance(run, Run) else run
     if until is None and not isinstance(run, Run):
-        raise InputError("a backtest of a Simulation needs until; wanted a time such as '7d'")
+        raise InputError("a backtest of a Simulation needs a duration; pass until, such as until='7d'")
     span = run.until_ns / SECOND_NS if until is None and isinstance(run, Run) else until
     until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
     variants = _named(autoscalers)
@@ -93,10 +120,19 @@ def backtest(
 
 @dataclass(frozen=True, eq=False)
 class Backtest:
-    """Runs of the same time under several autoscalers.
+    """The results of replaying a simulation under several autoscalers, as returned by `backtest`.
 
-    frame : one row a run: autoscaler, seed, and the metrics of METRICS
-    names : of the autoscalers, in the order given; the first is the baseline
+    Parameters
+    ----------
+    frame : pandas.DataFrame
+        One row per run, with the columns `autoscaler` and `seed` and one column per metric. `summary` lists the metrics
+        and their units.
+    names : tuple of str
+        The names of the autoscalers, in the order given. The first is the baseline.
+    slo_ns : int
+        The objective for a pod's pending time, in ns.
+    until_ns : int
+        The simulated duration of each run, in ns.
     """
 
     frame: pd.DataFrame
@@ -106,13 +142,36 @@ class Backtest:
 
     @classmethod
     def of(cls, rows: Sequence[Mapping[str, Any]], names: tuple[str, ...], slo_ns: int, until_ns: int) -> Backtest:
-        """Of an interrupted one the seeds that all have lived through, if there are any."""
+        """Create a backtest from the metrics of its runs.
+
+        Parameters
+        ----------
+        rows : sequence of mapping
+            The autoscaler, seed and metrics of each run.
+        names : tuple of str
+            The names of the autoscalers, baseline first.
+        slo_ns : int
+            The objective for a pod's pending time, in ns.
+        until_ns : int
+            The simulated duration of each run, in ns.
+
+        Returns
+        -------
+        Backtest
+            The runs of the seeds that all autoscalers finished, or all runs if there is no such seed.
+        """
         frame = pd.DataFrame(rows)
         shared = frame.groupby("seed")["autoscaler"].transform("nunique") == len(names)
         return cls(frame[shared] if shared.any() else frame, names, slo_ns, until_ns)
 
     def summary(self) -> pd.DataFrame:
-        """One row an autoscaler and metric: mean over the seeds, low and high of its 95 % bootstrap interval."""
+        """Return the mean of each metric over the seeds.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per autoscaler and metric. `low` and `high` bound the 95% bootstrap interval of the mean.
+        """
         rows = []
         for name in self.names:
             mine = self.frame[self.frame["autoscaler"] == name]
@@ -122,10 +181,23 @@ class Backtest:
         return pd.DataFrame(rows, columns=["autoscaler", "metric", "mean", "low", "high", "seeds", "unit"])
 
     def differences(self, baseline: str | None = None) -> pd.DataFrame:
-        """One row another autoscaler and metric: its difference from the baseline, paired by seed, and a verdict.
+        """Compare each autoscaler with a baseline, paired by seed.
 
-        If all seeds gave the same result for both autoscalers, the difference is exact, and `low`, `high` and
-        `p_value` are NaN. Raises UnknownName if the baseline was not run.
+        Parameters
+        ----------
+        baseline : str, optional
+            The name of the baseline. The default is the first autoscaler.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per other autoscaler and metric, with the difference from the baseline and a verdict. If all seeds
+            gave the same result for both autoscalers, the difference is exact, and `low`, `high` and `p_value` are NaN.
+
+        Raises
+        ------
+        UnknownName
+            If the baseline was not run.
         """
         base = self.names[0] if baseline is None else baseline
         if base not in self.names:
@@ -160,9 +232,24 @@ class Backtest:
         return all(statistics.identical_runs(frame.loc[frame["autoscaler"] == name, list(METRICS)]) for name in names)
 
     def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
-        """The autoscalers that none beats in both metrics at once, less being better, by their means.
+        """Return the autoscalers on the Pareto front of two mean metrics, where lower is better.
 
-        UnknownName for a metric that isn't one of METRICS.
+        Parameters
+        ----------
+        x : str, default "pending_p95"
+            The first metric.
+        y : str, default "cost"
+            The second metric.
+
+        Returns
+        -------
+        list of str
+            The names of the autoscalers that no other dominates.
+
+        Raises
+        ------
+        UnknownName
+            If a metric is unknown.
         """
         for name in (x, y):
             if name not in METRICS:
@@ -177,11 +264,17 @@ class Backtest:
 
     @property
     def plot(self) -> BacktestPlots:
-        """`backtest.plot.pareto()`"""
+        """The plots of this backtest, as in ``backtest.plot.pareto()``."""
         return BacktestPlots(self)
 
     def answer(self) -> str:
-        """Summarize cost and wait time, and say whether there are enough seeds to test the differences."""
+        """Summarize cost and pending time, and whether there are enough seeds to test the differences.
+
+        Returns
+        -------
+        str
+            A few sentences.
+        """
         return self._cost_and_wait() + self._seed_note()
 
     def _seed_note(self) -> str:
@@ -200,26 +293,26 @@ class Backtest:
         cost, waits = means["cost"], means["pending_p95"]
         cheap, quick = _least(cost), _least(waits)
         seeds = counted(self.frame["seed"].nunique(), "seed")
-        told = f"Over {format_duration(self.until_ns)} and {seeds} {joined(cheap)} "
-        told += f"{'costs' if len(cheap) == 1 else 'cost'} least, {cost[cheap[0]]:,.2f}"
+        told = f"Over {format_duration(self.until_ns)} and {seeds}, {joined(cheap)} "
+        told += f"{'has' if len(cheap) == 1 else 'have'} the lowest cost, {cost[cheap[0]]:,.2f}"
         if not quick:
-            # No pod came.
+            # No pod arrived.
             return f"{told}."
-        # Of several that are equal in the one, those that are best in the other.
+        # Break ties in one metric by the other.
         best, others = _least(waits[cheap]), _least(cost[quick])
         if set(cheap) <= set(quick):
-            told += "; no other has a shorter 95th percentile of waiting."
+            told += "; no other has a shorter 95th percentile pending time."
         elif best[0] in quick:
-            told += f"; the 95th percentile of waiting is shortest with {joined(best)}."
+            told += f"; the 95th percentile pending time is shortest with {joined(best)}."
         else:
             told += (
-                f"; one pod in twenty waits {waits[best[0]]:,.0f} s or longer with "
+                f"; the 95th percentile pending time is {waits[best[0]]:,.0f} s with "
                 f"{'it' if len(cheap) == 1 else joined(best)}, and {waits[quick[0]]:,.0f} s with {joined(others)}, "
                 f"which {'costs' if len(others) == 1 else 'cost'} {cost[others[0]]:,.2f}."
             )
-        # Whoever leaves pods without a node is cheap for that.
+        # An autoscaler can look cheap because it leaves pods unscheduled.
         never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys((*best, *others))}
-        left = [f" With {name} {pods:,.1f} pods had no node by the end." for name, pods in never.items() if pods]
+        left = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
         return told + "".join(left)
 
     def __repr__(self) -> str:
@@ -234,13 +327,39 @@ class Backtest:
 
 
 class BacktestPlots:
-    """The pictures of a backtest."""
+    """The plots of a backtest, available as `Backtest.plot`.
+
+    Parameters
+    ----------
+    result : Backtest
+        The backtest to plot.
+    """
 
     def __init__(self, result: Backtest) -> None:
         self._result = result
 
     def pareto(self, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:
-        """Cost against waiting: a point a run, a larger one an autoscaler's mean. See k8slab.analysis.node_autoscaling.backtest_plots."""
+        """Plot two metrics, with a point per run, a larger point per mean, and the Pareto front.
+
+        Parameters
+        ----------
+        x : str, default "pending_p95"
+            The metric on the horizontal axis.
+        y : str, default "cost"
+            The metric on the vertical axis.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. The default is a new figure.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        UnknownName
+            If a metric is unknown.
+        """
         from k8slab.analysis.node_autoscaling import backtest_plots
 
         return backtest_plots.pareto(self._result, x, y, ax)
@@ -250,8 +369,8 @@ class BacktestPlots:
 
 
 def _least(values: pd.Series) -> list[str]:
-    """The autoscalers whose value is the smallest, in their order; none if no value is known."""
-    # Means that are equal on paper differ in their last bits.
+    """Return the autoscalers with the smallest value, in order, or none if all values are NaN."""
+    # Mathematically equal means can differ by rounding.
     return [str(name) for name in values.index[np.isclose(values, values.min(), rtol=1e-12, atol=0.0)]]
 
 
@@ -259,14 +378,14 @@ def _named(given: Mapping[str, Autoscalers] | Sequence[Autoscalers]) -> dict[str
     if isinstance(given, Mapping):
         found = {str(name): _listed(one) for name, one in given.items()}
     else:
-        given = listed(given, "autoscalers", "autoscalers, or of several that work together, or name -> autoscaler")
+        given = listed(given, "autoscalers", "autoscalers or lists of them, or a dict of them by name")
         names = [" + ".join(getattr(one, "name", repr(one)) for one in _listed(each)) for each in given]
         for name in names:
             if names.count(name) > 1:
-                raise InputError(f"two autoscalers are named {name!r}; wanted a name for each, or name -> autoscaler")
+                raise InputError(f"two autoscalers are named {name!r}; use unique names, or pass a dict by name")
         found = dict(zip(names, map(_listed, given), strict=True))
     if not found:
-        raise InputError("no autoscalers to compare; wanted at least one")
+        raise InputError("no autoscalers to compare; expected at least one")
     return found
 
 
@@ -275,15 +394,15 @@ def _listed(one: Autoscalers) -> tuple[Any, ...]:
 
 
 def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> Simulation:
-    """The simulation under these, on its own cluster or on what their groups start with."""
+    """Return the simulation with these autoscalers, on its own cluster or on their groups' initial nodes."""
     brings_nodes = any(hasattr(one, "groups") for one in autoscalers)
     kept = tuple(one for one in simulation.autoscalers if not (brings_nodes and hasattr(one, "groups")))
     groups: list[Any] = [group for one in (*kept, *autoscalers) for group in getattr(one, "groups", ())]
     if not groups:
-        found = ", ".join(type(one).__name__ for one in autoscalers) or "none at all"
+        found = ", ".join(type(one).__name__ for one in autoscalers) or "none"
         raise InputError(
-            f"{name}: no autoscaler of nodes, found {found}, so nothing tells what nodes cost; wanted one, for a fixed "
-            "cluster a ClusterAutoscaler whose NodeGroups have min_size=max_size"
+            f"{name}: no node autoscaler (found {found}), so node prices are unknown. Add one; for a fixed cluster, "
+            "use a ClusterAutoscaler whose NodeGroups have min_size=max_size."
         )
     cluster, parts = simulation.cluster, simulation.parts
     if not _is_of(cluster, {group.name for group in groups}):
@@ -291,7 +410,7 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
             cluster, moved = resettled(cluster, cluster_of(groups))
             parts = (*moved, *parts)
         except InputError as error:
-            raise InputError(f"{name} can't start on the run's cluster, nor on its own: {error}") from error
+            raise InputError(f"{name} cannot start on the run's cluster or on its own node groups: {error}") from error
     return simulation.replaced(cluster=cluster, workload=parts, autoscalers=(*kept, *autoscalers))
 
 

@@ -1,4 +1,4 @@
-"""What runs in a cluster, to run on other nodes."""
+"""Move the workloads of a cluster to a different set of nodes."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from k8slab.simulation.workloads.specs import DaemonSet
 
 
 def resettled(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload | DaemonSet, ...]]:
-    """Other nodes under a cluster's budgets and controllers, and what ran on its own, to be simulated there.
+    """Return `nodes` with the cluster's budgets and controllers, and the workloads to simulate there.
 
-    Its pods wait for a node from the start, as what they are. Daemon sets that run on most nodes run on each of the
-    others; the rest of them, and static pods, go with their nodes, as do pods that are being deleted. Raises
-    InputError for usage that no pod explains.
+    The cluster's pods keep their specs and start as pending. DaemonSets that run on most nodes run on every new node.
+    Other DaemonSet pods, static pods and terminating pods are omitted. Raises InputError if the cluster has usage that
+    is not attributed to a pod.
     """
     if cluster.foreign.any():
         raise InputError(
-            "the cluster has usage that no pod explains, and that can't move to other nodes; wanted its pods, or a run "
-            "on cluster.without_pods()"
+            "the cluster has usage that is not attributed to a pod and cannot move to other nodes. Include its pods, "
+            "or run on cluster.without_pods()."
         )
     parts: list[Workload | DaemonSet] = []
     if cluster.bound is not None:
@@ -37,7 +37,7 @@ def resettled(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload
         parts.append(cluster.bound.take((cluster.bound.leaving == 0) & np.array(moves, dtype=np.bool_)))
     if cluster.nominated is not None:
         waiting = cluster.nominated.take(cluster.nominated.leaving == 0)
-        # The node that they were promised isn't among the others.
+        # The nominated nodes do not exist in the new cluster.
         said = [waiting.specs[row] for row in range(len(waiting))]
         specs = Codes.of(None if spec is None else replace(spec, nominated_to="") for spec in said)
         parts.append(replace(waiting, specs=specs))
@@ -61,7 +61,7 @@ def _daemon_sets(cluster: Cluster, pods: Workload, owners: list[Owner | None]) -
 
 
 def _daemon_set(name: str, namespace: str, pods: Workload, row: int) -> DaemonSet:
-    """A daemon set whose pods are like this one."""
+    """Return a DaemonSet whose template matches the pod in `row`."""
     asked: Ints = pods.requests[row]
     amounts = {key: int(value) for key, value in zip(pods.schema.names, asked, strict=True) if value and key != PODS}
     return DaemonSet(

@@ -1,4 +1,4 @@
-"""Which nodes could go now: of every node at once, where each of its pods would move, or what holds it."""
+"""Determine which nodes could be removed now, where their pods would move, and what blocks the other nodes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.domain.ports import ClusterStatePort
 
-# What holds a node, in the words of the frame.
+# Values of the `held_by` column, which says what blocks a node's removal.
 NODE, POD, BUDGET, AFFINITY, STORAGE, ROOM = "node", "pod", "budget", "affinity", "local storage", "room"
 EMPTY = ""
 _SHOWN: Final = 20
@@ -46,17 +46,36 @@ def removable_nodes(
     progress: bool = True,
     gpu_model: GpuModel = "devices",
 ) -> RemovableNodes:
-    """What if a node went, for each node by itself, the others as they are?
+    """Check for each node whether it could be removed, with all other nodes unchanged.
 
-    source         : a Cluster with its bound pods, a Placement, or a ClusterState
-    policy         : whose filters say where a pod may go
-    bare_pods_move : pods that nobody would make anew move too; else they hold their node
-    scoring        : pods go where the policy would put them, not to the first node that fits
-    gpu_model      : "devices" or "pooled", as in `schedule`
+    A node's pods are moved one at a time, in binding order, and only to ready nodes. DaemonSet pods and static pods
+    are deleted with their node. Disruption budgets come from the Kubernetes objects of `source`.
 
-    Pods of daemon sets and static pods go with their node. The pods of one node are moved one after another in the
-    order they were bound, and go to no node that isn't ready. Budgets are those of the source's objects. Raises
-    InputError for a source without pods.
+    Parameters
+    ----------
+    source : Cluster, Placement or ClusterState
+        The nodes and their bound pods.
+    policy : str or Policy, default "kube-default"
+        The policy whose filters determine where a pod may move.
+    bare_pods_move : bool, default False
+        Whether pods without a controller may move. If False, they block their node, because nothing would recreate
+        them.
+    scoring : bool, default False
+        Whether pods move to the node that the policy scores highest instead of the first node that fits.
+    progress : bool, default True
+        Whether to show a progress bar.
+    gpu_model : {"devices", "pooled"}, default "devices"
+        How GPU requests are checked, as in `schedule`.
+
+    Returns
+    -------
+    RemovableNodes
+        The result for each node, and the pod moves for the removable nodes.
+
+    Raises
+    ------
+    InputError
+        If `source` is a cluster without bound pods, or has an unsupported type.
     """
     state = _state_of(source)
     chosen = filters_only(as_policy(policy), scoring=scoring)
@@ -64,16 +83,22 @@ def removable_nodes(
         running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
         chosen = GpuConstraints.of(state.node_columns().labels, [running]).applied_to(chosen)
     asking = _Asking(state, chosen, bare_block=not bare_pods_move)
-    with progress_bar("nodes that could go", state.node_count, show=progress) as bar:
+    with progress_bar("removable nodes", state.node_count, show=progress) as bar:
         return asking.answer(bar.advance)
 
 
 @dataclass(frozen=True, eq=False)
 class RemovableNodes:
-    """The answer, node by node.
+    """The result of `removable_nodes`.
 
-    frame : one row a node; see the frame `removable_nodes`
-    moves : one row a pod of the nodes that could go, and where it would; see the frame `removable_nodes.moves`
+    Parameters
+    ----------
+    frame : pandas.DataFrame
+        One row per node. `held_by` is the kind of blocker, and `reason` explains it. See the `removable_nodes` frame
+        for all columns.
+    moves : pandas.DataFrame
+        One row per pod that would move off a removable node, with its destination. See the `removable_nodes.moves`
+        frame.
     """
 
     frame: pd.DataFrame
@@ -81,19 +106,19 @@ class RemovableNodes:
 
     @cached_property
     def summary(self) -> pd.DataFrame:
-        """One row a kind of hold-up: nodes, most first; "" for those that could go."""
+        """The number of nodes per kind of blocker (`held_by`), largest first. Removable nodes have the kind ""."""
         counts = self.frame["held_by"].value_counts()
         return pd.DataFrame({"held_by": counts.index.to_numpy(dtype=object), "nodes": counts.to_numpy(np.int64)})
 
     def _hint(self) -> str:
-        """What to do about pods that nobody would make anew, which hold every node of a mere workload."""
+        """Return advice about bare pods, which block every node of a workload that has no controllers."""
         bare = int((self.frame["reason"] == BLOCKERS[BARE]).sum())
         if not bare:
             return ""
-        return f"; {counted(bare, 'node')} held by pods of no workload, which bare_pods_move=True lets move"
+        return f"; {counted(bare, 'node')} blocked by pods without a controller (pass bare_pods_move=True to move them)"
 
     def __repr__(self) -> str:
-        could = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes could go now"
+        could = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"
         return f"<RemovableNodes: {could}{self._hint()}>"
 
     def _repr_html_(self) -> str:
@@ -103,8 +128,8 @@ class RemovableNodes:
         shown = self.frame.head(_SHOWN).to_html(index=False, float_format=lambda value: f"{value:.1f}")
         rest = f"<p>... and {len(self.frame) - _SHOWN:,} more</p>" if len(self.frame) > _SHOWN else ""
         return (
-            f"<p><b>{could:,} of {len(self.frame):,} nodes could go now</b>, each by itself"
-            f"{'; held by: ' + told if told else ''}{self._hint()}.</p>{shown}{rest}"
+            f"<p><b>{could:,} of {len(self.frame):,} nodes are removable</b>, each considered separately"
+            f"{'; blocked by: ' + told if told else ''}{self._hint()}.</p>{shown}{rest}"
         )
 
 
@@ -120,13 +145,13 @@ def _state_of(source: Any) -> ClusterStatePort:
     if isinstance(source, ClusterType):
         cluster: Cluster = source
         if cluster.bound is None:
-            raise InputError("the cluster has no bound pods, so all of its nodes could go; wanted one that runs some")
+            raise InputError("the cluster has no bound pods, so every node is removable; expected a cluster with pods")
         return cluster.with_host_names().new_state()
-    raise InputError(f"a {type(source).__name__}; wanted a Cluster, a Placement or a ClusterState")
+    raise InputError(f"source is a {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
 
 
 class _Asking:
-    """All that is worked out once, and the nodes' answers."""
+    """Simulates the drain of each node, with inputs that are computed once for all nodes."""
 
     def __init__(self, state: ClusterStatePort, policy: Policy, *, bare_block: bool) -> None:
         self._state = state
@@ -144,7 +169,7 @@ class _Asking:
         self._kinds = self._running.kinds(self._rows)
 
     def _budgets(self) -> npt.NDArray[np.int32]:
-        """int32[P]: a budget of each pod, the one that allows least where there are several; -1 for none."""
+        """Return the strictest disruption budget of each pod, int32[P], or -1 if it has none."""
         state = self._state
         found = np.full(state.pod_count, -1, dtype=np.int32)
         budgets = state.objects.budgets
@@ -159,7 +184,7 @@ class _Asking:
         return found
 
     def answer(self, report: Callable[[int], None]) -> RemovableNodes:
-        """Ask of every node that is there."""
+        """Evaluate every live node."""
         nodes = np.flatnonzero(self._state.node_alive)
         held_by, why, blocking = self._holds(nodes)
         target, stuck = self._tried(nodes, report)
@@ -169,7 +194,7 @@ class _Asking:
                 blocking[place] = int(self._rows[stuck[place]])
         return RemovableNodes(self._frame(nodes, held_by, why, blocking), self._moves(nodes, held_by, target))
 
-    # -- what holds a node whatever room there is ------------------------------------------
+    # -- blockers that do not depend on capacity -------------------------------------------
 
     def _holds(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
         place_of = np.full(self._state.node_count, -1, dtype=np.int64)
@@ -196,10 +221,13 @@ class _Asking:
                 why[place] = f"budget {budget.namespace}/{budget.name} allows no disruption"
         return held_by, why, blocking
 
-    # -- where the pods would go -------------------------------------------------------------
+    # -- drain simulation --------------------------------------------------------------------
 
     def _tried(self, nodes: Ints, report: Callable[[int], None]) -> tuple[Ints, Ints]:
-        """Where each pod would go, and which of each node's fits nowhere (an index into rows); -1 for none."""
+        """Return each pod's destination, and each node's first pod that does not fit (an index into `_rows`).
+
+        In both arrays, -1 means none.
+        """
         from k8slab.kernels.node_autoscaling.repacking import empty_each, link
 
         state, fits = self._state, self._fits
@@ -229,7 +257,7 @@ class _Asking:
         return target, stuck
 
     def _tried_by_policy(self, node: int, movers: Ints, target: Ints) -> int:
-        """The same plug-in by plug-in, for pods that look at other pods."""
+        """Simulate one node's drain with the policy's plugins, for inter-pod constraints or scoring."""
         mine = movers[self._nodes[movers] == node]
         none = np.zeros(self._state.node_count, dtype=np.bool_)
         columns = without_node(self._state.node_columns(), node, none)
@@ -240,7 +268,7 @@ class _Asking:
         return -1
 
     def _lack(self, place: int, node: int) -> tuple[str, str]:
-        """What the pod that fits nowhere would need: no other node may have it, or none has the room."""
+        """Return the kind of blocker and the reason for a pod that fits on no other node."""
         state, fits = self._state, self._fits
         pod_class = int(fits.class_of(self._rows[place : place + 1])[0])
         others = fits.is_open() & fits.on_node()[pod_class]

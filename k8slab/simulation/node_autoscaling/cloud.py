@@ -1,4 +1,4 @@
-"""A simulated cloud: nodes boot for a time, are refused now and then, and cost money from launch to end."""
+"""A simulated cloud provider with boot times, launch failures and billing from launch to termination."""
 
 from __future__ import annotations
 
@@ -35,7 +35,12 @@ TOO_LATE: Final = "the node hasn't come in time"
 
 @dataclass
 class Lease:
-    """A node from the instant it was asked for. node_row : -1 if it never came; joined_ns, ended_ns : NEVER so far"""
+    """The lifetime of a node, from its launch.
+
+    joined_ns, ended_ns : NEVER until the node joins or ends
+    node_row            : -1 if the node has not joined
+    end                 : why the lease ended
+    """
 
     group: int
     launched_ns: int
@@ -46,7 +51,7 @@ class Lease:
 
 
 class Joining(NamedTuple):
-    """A node that will join."""
+    """An upcoming node and the time at which it joins."""
 
     at_ns: int
     group: int
@@ -54,23 +59,24 @@ class Joining(NamedTuple):
 
 
 class _Dice:
-    """A group's boot times and refusals, drawn for its first launch, its second, ...: whatever else happens."""
+    """A group's boot times and launch failures. The k-th launch gets the same draws whatever else happens."""
 
     def __init__(self, group: NodeGroup, rng: np.random.Generator) -> None:
-        self._boot = as_distribution(group.instance_type.boot)  # type: ignore[arg-type]  # a mapping no more
+        # mappings are already converted
+        self._boot = as_distribution(group.instance_type.boot)  # type: ignore[arg-type]
         self._failure = group.instance_type.launch_failure
         self._rng = rng
         self._boot_ns: Ints = np.zeros(0, dtype=np.int64)
         self._refused = np.zeros(0, dtype=np.bool_)
 
     def take(self) -> tuple[int, bool]:
-        """How long the next launch boots, and whether it is refused."""
+        """Return the boot time of the next launch, and whether it fails."""
         found = self.boots(1).item(), self._refused.item(0)
         self._boot_ns, self._refused = self._boot_ns[1:], self._refused[1:]
         return found
 
     def boots(self, count: int) -> Ints:
-        """int64[count]: how long the next launches boot."""
+        """Return the boot times of the next `count` launches, without consuming them."""
         while len(self._boot_ns) < count:
             self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_DRAWN_AT_ONCE, self._rng)])
             self._refused = np.concatenate([self._refused, self._rng.random(_DRAWN_AT_ONCE) < self._failure])
@@ -78,7 +84,7 @@ class _Dice:
 
 
 class Cloud:
-    """Implements NodeProviderPort. leases : all nodes of groups that ever were, or were asked for"""
+    """The simulated `NodeProviderPort`. `leases` has every initial or launched node of the groups."""
 
     name = "cloud"
     rank: int = Rank.FAULTS
@@ -94,11 +100,11 @@ class Cloud:
         owners = range(len(world.workloads.names))
         self._has_daemons = any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners)
         self._has_devices = [bool(row.any()) for row in device_capacity(world.state.schema.names, allocatable)]
-        # Mostly one node joins, or a few.
+        # Nodes usually join alone or in small sets, so the same keys recur.
         self._described = lru_cache(maxsize=256)(self._describe)
         self._dice = [_Dice(group, world.streams.generator(f"cloud/{group.name}")) for group in groups]
         self._numbers = {group.name: number for number, group in enumerate(groups)}
-        # A name is never given twice, so that what is told of nodes by name is clear.
+        # Names are never reused, so that a name identifies one node in the results.
         self._made = [group.first_size for group in groups]
         self._booting: list[tuple[int, int, Lease]] = []
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
@@ -124,9 +130,9 @@ class Cloud:
         for group, count in zip(self.groups, there.tolist(), strict=True):
             if not group.min_size <= count <= group.max_size:
                 raise InputError(
-                    f"node group {group.name!r}: the cluster has {counted(count, 'node')} with its label "
-                    f"{GROUP_LABEL}; wanted {group.min_size} to {group.max_size}, as cluster_of(groups) makes them, or "
-                    "a scenario that has no [cluster]"
+                    f"node group {group.name!r}: the cluster has {counted(count, 'node')} with this group's "
+                    f"{GROUP_LABEL} label; expected {group.min_size} to {group.max_size}. Build the cluster with "
+                    "cluster_of(groups), or omit [cluster] from the scenario."
                 )
 
     def _lease(self, lease: Lease) -> None:
@@ -137,7 +143,7 @@ class Cloud:
     # -- NodeProviderPort -----------------------------------------------------------------
 
     def group_of(self) -> Codes32:
-        """int32[N]: the group of each node row, -1 for none."""
+        """Return the group of each node row, int32[N], or -1 for a node in no group."""
         nodes, known = self._state.node_count, len(self._group_of)
         if nodes > known:
             more = np.full(max(nodes - known, known), -1, dtype=np.int32)
@@ -145,11 +151,11 @@ class Cloud:
         return self._group_of[:nodes]
 
     def upcoming(self) -> Ints:
-        """int64[G]: nodes that were asked for and aren't there yet."""
+        """Return the number of requested nodes that have not joined yet, int64[G]."""
         return self._upcoming
 
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
-        """Ask for nodes: each boots for its time, or is refused at once; cluster-autoscaler learns that later."""
+        """Request nodes. Each one either boots or fails at once; cluster-autoscaler sees failures at its next scan."""
         refused, leases, self._soonest = 0, [], None
         for _ in range(count):
             boot_ns, fails = self._dice[group].take()
@@ -167,7 +173,7 @@ class Cloud:
         return leases
 
     def take_refusals(self, late_ns: int, now_ns: int) -> list[Refusal]:
-        """Refused since the last time, and given up as they were asked for before `late_ns`."""
+        """Return the new launch failures, and cancel upcoming nodes requested before `late_ns`."""
         found, self._refused = self._refused, []
         late = [lease for _, _, lease in self._booting if lease.launched_ns < late_ns]
         for lease in late:
@@ -181,34 +187,37 @@ class Cloud:
         return found
 
     def gives_up_ns(self, after_ns: int) -> int:
-        """Until when `take_refusals` has nothing to tell, if it gives up after so long: 0 for now, NEVER for ever."""
+        """Return the time until which `take_failures` returns nothing, given the launch timeout `after_ns`."""
         if self._refused:
             return 0
         return min((lease.launched_ns + after_ns for _, _, lease in self._booting), default=NEVER)
 
     def soonest_boots(self) -> Ints:
-        """int64[.]: of the next k + 1 nodes that are asked for, none boots for fewer ns."""
+        """Return lower bounds on boot times in ns. Entry k holds for each of the next k + 1 launches."""
         if self._soonest is None:
             boots = [dice.boots(_BOOTS_FORESEEN) for dice in self._dice]
             self._soonest = np.minimum.accumulate(reduce(np.minimum, boots))
         return self._soonest
 
     def terminate(self, node_row: int, now_ns: int) -> None:
-        """Take a node away, with the pods of daemon sets that are on it, and whoever else is left there."""
+        """Remove a node with its DaemonSet pods and any other pods that remain on it."""
         rows = self._state.pods_on(node_row)
         if len(rows):
             bare = (self._state.pod_owner[rows] < 0) & ~of_nodes(self._state.pod_specs(rows))
-            # As whenever they lose their node they wait for another.
+            # Bare pods become pending again, as they do whenever they lose their node.
             self._state.unbind(rows[bare])
             self._state.remove_pods(rows[~bare])
         self._state.remove_node(node_row)
         lease = self._of_node[node_row]
         lease.ended_ns, lease.end = now_ns, "removed"
 
-    # -- for whoever lives through many instants at once -------------------------------------
+    # -- fast-forward support ----------------------------------------------------------------
 
     def ahead(self, before_ns: int, may_join: Callable[[NodeTemplate], bool]) -> tuple[list[Joining], int]:
-        """The next nodes, and an instant: before it no others join, no two at once, and nothing comes of it."""
+        """Return the nodes that can join during a fast-forward interval, and the time at which it must end.
+
+        Before that time, no other node joins, no two nodes join at once, and no join makes a controller act.
+        """
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
         found: list[Joining] = []
@@ -226,7 +235,7 @@ class Cloud:
         return found, before_ns
 
     def join_ahead(self, count: int) -> None:
-        """The next so many get their rows; somebody else tells the state that they are there."""
+        """Allocate rows for the next `count` nodes. The caller marks them as alive in the state."""
         if not count:
             return
         instants, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
@@ -235,7 +244,7 @@ class Cloud:
             for k, at_ns in enumerate(instants):
                 watcher.joined(rows[k : k + 1], at_ns)
 
-    # -- the loop ----------------------------------------------------------------------------
+    # -- controller interface ----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._booting[0][0] if self._booting else None
@@ -251,7 +260,7 @@ class Cloud:
                 watcher.joined(rows, now_ns)
 
     def _add(self, leases: list[Lease], at_ns: list[int], *, there: bool) -> Ints:
-        """Nodes join at these instants; gives their rows. there : the state is told of it here"""
+        """Add nodes that join at the given times, and return their rows. With `there`, mark them as alive too."""
         numbers = [lease.group for lease in leases]
         names = [self._new_name(number, self._made) for number in numbers]
         allocatable, taints, labels = self._described(tuple(numbers))
@@ -272,7 +281,7 @@ class Cloud:
         return rows
 
     def _describe(self, numbers: tuple[int, ...]) -> tuple[Ints, Codes[Taints], dict[str, Codes[str]]]:
-        """Allocatable, taints and labels of nodes of these groups."""
+        """Return the allocatable, taints and labels of one node from each of these groups."""
         templates = [self.groups[number].template for number in numbers]
         keys = dict.fromkeys(key for template in templates for key in template.labels)
         labels = {key: Codes.of([template.labels.get(key) for template in templates]) for key in keys}
@@ -280,7 +289,7 @@ class Cloud:
         return allocatable, Codes.of([template.taints for template in templates]), labels
 
     def _new_name(self, number: int, made: list[int]) -> str:
-        """The next name of a group; it is counted in `made`."""
+        """Return the next unused node name of a group, and advance its entry in `counters`."""
         while True:
             name = f"{self.groups[number].name}-{made[number]}"
             made[number] += 1
@@ -289,7 +298,7 @@ class Cloud:
 
 
 def _managed(group: NodeGroup, world: World) -> ManagedGroup:
-    """The group as autoscalers see it. InputError if its nodes are too small for a daemon set that they must run."""
+    """Convert a group for the autoscalers. Raises InputError if its nodes cannot fit a required DaemonSet."""
     kind, schema = group.instance_type, world.state.schema
     template = NodeTemplate(
         group.name, kind.vector(schema), _overhead(group, world), group.node_labels(), group.node_taints()
@@ -306,7 +315,7 @@ def _managed(group: NodeGroup, world: World) -> ManagedGroup:
 
 
 def _overhead(group: NodeGroup, world: World) -> Ints:
-    """int64[R]: what daemon sets take of each node, including the defaults of their LimitRanges."""
+    """Return the DaemonSet requests on each node, int64[R], including the defaults of their LimitRanges."""
     workloads, schema, taints = world.workloads, world.state.schema, group.node_taints()
     has = group.instance_type.vector(schema)
     total: Ints = np.zeros(len(schema), dtype=np.int64)
@@ -320,8 +329,9 @@ def _overhead(group: NodeGroup, world: World) -> Ints:
         for row in np.flatnonzero((total > has) & (spec.request > 0))[:1].tolist():
             resource = schema.names[row]
             raise InputError(
-                f"{group}: {group.instance_type} is too small for daemon set {name!r}: with it they request "
-                f"{format_amount(resource, int(total[row]))} {resource}, of {format_amount(resource, int(has[row]))}"
+                f"{group}: {group.instance_type} is too small for DaemonSet {name!r}: DaemonSets request "
+                f"{format_amount(resource, int(total[row]))} {resource} in total, but only "
+                f"{format_amount(resource, int(has[row]))} is allocatable. Use a larger instance type."
             )
     # A type that the defaults make too small offers no capacity, so the autoscaler chooses another.
     return has if (admitted > has).any() else admitted

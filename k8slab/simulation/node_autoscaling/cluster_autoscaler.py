@@ -1,4 +1,4 @@
-"""Autoscalers of nodes, as data: cluster-autoscaler over node groups, and the loops that are made of it."""
+"""The user-facing configuration of cluster-autoscaler, and the construction of its controller."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "pric
 _WHOLE: Final = (
     "max_nodes_total", "max_nodes_per_scale_up", "max_scale_down_parallelism", "max_drain_parallelism", "ok_unready",
 )  # fmt: skip
-# What cluster-autoscaler's price model asks for a core and for a gibibyte, an hour.
+# Hourly prices of a core and of a GiB in cluster-autoscaler's price model.
 _CORE_PRICE: Final = 0.033174
 _GIB_PRICE: Final = 0.004446
 _SPANS: Final = (
@@ -44,27 +44,89 @@ _SPANS: Final = (
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterAutoscaler:
-    """cluster-autoscaler; the defaults are upstream's flags.
+    """A simulated cluster-autoscaler, which resizes node groups. The defaults are upstream's.
 
-    groups        : NodeGroups; or tables of their keys, whose instance_type is a name in `catalogue`
-    catalogue     : an InstanceCatalogue or a file of one; the embedded example by default
-    expander      : a name of EXPANDERS, or several: each narrows what the one before left, the last draw is random
-    priorities    : of the expander "priority": {50: ["spot-.*"], 10: [".*"]}; the highest wins
-    scan_interval : how often it looks
-    scoring       : its simulation of the scheduler goes by the policy's scores too, where upstream takes the first fit
-    scale_down_unready_enabled : nodes that aren't ready may go too
-    ignore_daemonsets_utilization, ignore_mirror_pods_utilization : what these pods request is taken from both a node's
-                    use and its capacity; mirror pods are those whose owner is a Node
-    evict_bare_pods : pods of no workload may be evicted too, and wait for another node; upstream's answer is no
-    max_nodes_total : of the whole cluster, 0 for no limit
-    expendable_pods_priority_cutoff : pods of a lower priority count for nothing: nobody buys nodes for them, and they
-                    go with theirs
+    Durations are strings such as "10m", or numbers of seconds.
 
-    While all pods that want nodes came within 2 s, or all of these that want GPUs within 30 s, it waits for more.
-    Labels stand for annotations: cluster-autoscaler.kubernetes.io/scale-down-disabled=true of a node keeps it, and
-    .../safe-to-evict=false or k8slab.io/local-storage=true of a pod the node that it is on.
+    Parameters
+    ----------
+    groups : sequence of NodeGroup or mapping
+        The node groups. A mapping holds the arguments of `NodeGroup`, and its `instance_type` may be a name in
+        `catalogue`.
+    catalogue : InstanceCatalogue or str, optional
+        The instance types, or the path of a catalog file. The default is `InstanceCatalogue.example()`.
+    expander : str or sequence of str, default "least-waste"
+        How to choose the group to scale up: "least-waste", "most-pods", "least-nodes", "priority", "price" or "random".
+        Several expanders, as a list or separated by commas, narrow the options in order. Remaining ties are broken at
+        random.
+    priorities : mapping of int to sequence of str, optional
+        Regular expressions for group names by priority, such as ``{50: ["spot-.*"], 10: [".*"]}``. The highest priority
+        wins. Required for the "priority" expander.
+    scan_interval : str or float, default "10s"
+        The interval between scans.
+    new_pod_delay : str or float, default 0
+        Pods younger than this do not trigger a scale-up.
+    expendable_pods_priority_cutoff : int, default -10
+        Pods of a lower priority do not trigger a scale-up or block a scale-down. They are removed with their node.
+    scoring : bool, default False
+        Whether the scheduling simulation uses the policy's scores. Upstream uses first fit.
+    scale_down : bool, default True
+        Whether to remove unneeded nodes.
+    scale_down_unready_enabled : bool, default True
+        Whether unready nodes may be removed.
+    utilization_threshold : float, default 0.5
+        The highest utilization (requests / allocatable, from 0 to 1) at which a ready node is considered for
+        scale-down.
+    ignore_daemonsets_utilization : bool, default False
+        Whether to subtract the requests of DaemonSet pods from both the usage and the capacity of a node.
+    ignore_mirror_pods_utilization : bool, default False
+        The same for mirror pods, which are the pods that a Node owns.
+    unneeded_time : str or float, default "10m"
+        How long a ready node must be unneeded before it is removed.
+    unready_time : str or float, default "20m"
+        How long an unready node must be unneeded before it is removed.
+    delay_after_add : str or float, default "10m"
+        How long scale-down pauses after a scale-up.
+    delay_after_failure : str or float, default "3m"
+        How long scale-down pauses after a failed scale-down.
+    delay_after_delete : str or float, default 0
+        How long scale-down pauses after the start of a node deletion.
+    max_scale_down_parallelism : int, default 10
+        The maximum number of nodes that are deleted at once.
+    max_drain_parallelism : int, default 1
+        The maximum number of nodes that are drained at once.
+    max_nodes_total : int, default 0
+        The maximum number of nodes in the cluster, or 0 for no limit.
+    max_nodes_per_scale_up : int, default 1000
+        The maximum number of nodes that one scale-up adds, or 0 for no limit.
+    max_node_provision_time : str or float, default "15m"
+        A requested node that has not joined after this time counts as a failed scale-up.
+    max_unready_percent : float, default 45.0
+        The autoscaler halts while the unready nodes exceed both this percentage and `ok_unready`. A group whose own
+        unready nodes exceed both is not scaled up.
+    ok_unready : int, default 3
+        The number of unready nodes that is tolerated regardless of `max_unready_percent`.
+    evict_bare_pods : bool, default False
+        Whether pods without a controller may be evicted, after which they are pending again. Upstream never evicts
+        them.
+    name : str, default "cluster-autoscaler"
+        The name of the autoscaler in results and error messages.
 
-    Raises InputError that names the autoscaler, the key and the value; UnknownName for an expander that isn't.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the autoscaler, the argument and its value.
+    UnknownName
+        If an expander or a key of a group is unknown.
+
+    Notes
+    -----
+    A scale-up is postponed while all pods that need new nodes are younger than 2 s, or while all of those that request
+    GPUs are younger than 30 s.
+
+    Labels take the place of annotations. A node is not removed if it has the label
+    ``cluster-autoscaler.kubernetes.io/scale-down-disabled=true``, or if it runs a pod with
+    ``cluster-autoscaler.kubernetes.io/safe-to-evict=false`` or ``k8slab.io/local-storage=true``.
     """
 
     groups: Sequence[NodeGroup | Mapping[str, Any]]
@@ -99,16 +161,18 @@ class ClusterAutoscaler:
         check_kinds(self, f"{self}")
         object.__setattr__(self, "groups", groups_of(self.groups, self.catalogue, f"{self}"))
         chain = self.expander.split(",") if isinstance(self.expander, str) else self.expander
-        names = f"some of {', '.join(EXPANDERS)}"
+        names = f"names from {', '.join(EXPANDERS)}"
         wanted = tuple(name.strip() for name in listed(chain, f"{self}: expander", names, str))
         if not wanted:
-            raise InputError(f"{self}: no expander; wanted {names}")
+            raise InputError(f"{self}: expander is empty; expected {names}")
         object.__setattr__(self, "expander", wanted)
         for name in wanted:
             if name not in EXPANDERS:
                 raise UnknownName("expander", name, EXPANDERS, f"In {self}.")
         if "priority" in wanted and not self.priorities:
-            raise InputError(f'{self}: expander "priority" without priorities; wanted {{50: ["spot-.*"], 10: [".*"]}}')
+            raise InputError(
+                f'{self}: expander "priority" needs priorities, such as priorities={{50: ["spot-.*"], 10: [".*"]}}'
+            )
         self._ranked()
         for key in _SPANS:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "scan_interval"))
@@ -125,7 +189,13 @@ class ClusterAutoscaler:
         return f"autoscaler {self.name!r}"
 
     def config(self) -> AutoscalerConfig:
-        """As the loop wants it."""
+        """Convert the settings to the controller's configuration.
+
+        Returns
+        -------
+        AutoscalerConfig
+            The settings, with durations in ns.
+        """
         ns = {key: duration_ns(getattr(self, key)) for key in _SPANS}
         budget = DeletionBudget(self.max_scale_down_parallelism, self.max_drain_parallelism)
         skipped = Skipped(self.ignore_daemonsets_utilization, self.ignore_mirror_pods_utilization)
@@ -152,7 +222,23 @@ class ClusterAutoscaler:
         )
 
     def build(self, world: World) -> ControllerPort:
-        """The loop; adds the cloud, and an evictor if nobody else has brought one."""
+        """Create the controller. Also adds the cloud provider, and an evictor if the simulation has none.
+
+        Parameters
+        ----------
+        world : World
+            The components of the simulation run.
+
+        Returns
+        -------
+        ControllerPort
+            The cluster-autoscaler controller.
+
+        Raises
+        ------
+        InputError
+            If the cluster's nodes violate a group's size limits, or an instance type cannot fit its DaemonSets.
+        """
         groups: Any = self.groups
         cloud = Cloud(world, groups)
         evictor, budgets = evicting(world)
@@ -177,12 +263,12 @@ class ClusterAutoscaler:
             try:
                 number = int(str(rank))
             except ValueError as error:
-                raise InputError(f"{self}: priority {rank!r}; wanted a whole number") from error
+                raise InputError(f"{self}: invalid priority {rank!r}; expected an integer") from error
             for pattern in listed(patterns, f"{self}: priority {rank}", "regular expressions", str):
                 try:
                     re.compile(pattern)
                 except re.error as error:
-                    wrong = f"{pattern!r} is no regular expression: {error}"
+                    wrong = f"{pattern!r} is not a valid regular expression: {error}"
                     raise InputError(f"{self}: priority {rank}: {wrong}") from error
             found[number] = tuple(patterns)
         return found
@@ -208,11 +294,11 @@ class ClusterAutoscaler:
 def groups_of(
     given: Sequence[NodeGroup | Mapping[str, Any]], catalogue: InstanceCatalogue | str | None, where: str
 ) -> tuple[NodeGroup, ...]:
-    """The groups, those that are tables made. Raises InputError that says where."""
+    """Return the groups, with mappings converted to `NodeGroup`. Errors are prefixed with `where`."""
     types = catalogue_of(catalogue, where)
     known = [one.name for one in fields(NodeGroup)]
     found = []
-    for one in listed(given, f"{where}: groups", "NodeGroups, or of their keys and values"):
+    for one in listed(given, f"{where}: groups", "NodeGroups or mappings of their arguments"):
         if isinstance(one, Mapping):
             name = f"group {one.get('name')!r}"
             for key in one:
@@ -220,7 +306,7 @@ def groups_of(
                     raise UnknownName("key", str(key), known, f"In {where}, {name}.")
             for key in ("name", "instance_type"):
                 if key not in one:
-                    raise InputError(f"{where}: {name}: {key} is missing; wanted name and instance_type")
+                    raise InputError(f"{where}: {name}: {key} is missing; expected name and instance_type")
             try:
                 kind = one["instance_type"]
                 found.append(NodeGroup(**{**one, "instance_type": types[kind] if isinstance(kind, str) else kind}))

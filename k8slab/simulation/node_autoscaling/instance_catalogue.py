@@ -1,4 +1,4 @@
-"""A catalogue of instance types: from a CSV or TOML file, or the embedded example."""
+"""Catalogs of instance types, loaded from a CSV or TOML file or from the built-in example."""
 
 from __future__ import annotations
 
@@ -33,16 +33,35 @@ _TOML_FIELDS: Final = ("name", "family", "resources", "price_per_hour", "boot", 
                        "taints")  # fmt: skip
 
 EXAMPLE_CARD: Final = """\
-Sixteen made-up types of four families, general, compute, memory and GPU, with what a kubelet leaves
-to pods of machines of 2 to 96 cores. Prices are of the order of what public clouds ask on demand, in
-dollars; they are nobody's. GPU types carry the taint nvidia.com/gpu, boot slowly and are refused now
-and then.
+Sixteen fictional instance types in four families: general, compute, memory and GPU. Resources are the
+allocatable amounts of machines with 2 to 96 cores. Prices are in dollars and are similar to on-demand
+prices of public clouds, but are not those of any provider. GPU types have the taint nvidia.com/gpu,
+boot slowly and sometimes fail to launch.
 """
 
 
 class InstanceCatalogue(Mapping[str, InstanceType]):
-    """Instance types by name, in their order.
+    """An ordered, read-only mapping from names to instance types.
 
+    Parameters
+    ----------
+    types : iterable of InstanceType
+        The instance types, which must have distinct names.
+    source : str, default "types"
+        Where the types came from, for error messages.
+
+    Attributes
+    ----------
+    source : str
+        Where the types came from.
+
+    Raises
+    ------
+    InputError
+        If `types` is empty or contains a duplicate name.
+
+    Examples
+    --------
     >>> catalogue = InstanceCatalogue.example()
     >>> catalogue["general-4"].price_per_hour
     0.192
@@ -53,28 +72,61 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         self.source = source
         for one in listed(types, source, "InstanceTypes", InstanceType):
             if one.name in self._types:
-                raise InputError(f"{source}: two instance types are named {one.name!r}; wanted a name for each")
+                raise InputError(f"{source}: two instance types are named {one.name!r}; expected unique names")
             self._types[one.name] = one
         if not self._types:
-            raise InputError(f"{source}: no instance types; wanted at least one")
+            raise InputError(f"{source}: no instance types; expected at least one")
 
     @classmethod
     def example(cls) -> InstanceCatalogue:
-        """The embedded one; see EXAMPLE_CARD."""
+        """Return the built-in example catalog.
+
+        Returns
+        -------
+        InstanceCatalogue
+            Sixteen fictional general, compute, memory and GPU types with 2 to 96 cores. Prices are in dollars and are
+            not those of any provider. GPU types have the taint ``nvidia.com/gpu``, boot slowly and sometimes fail to
+            launch.
+        """
         return cls(_from_rows(_example_rows()), "the example catalogue")
 
     @classmethod
     def load(cls, path: str | PathLike[str]) -> InstanceCatalogue:
-        """Read a .csv or .toml file.
+        """Read a catalog from a CSV or TOML file.
 
-        A CSV has a row a type: `instance_type`, `price_per_hour`, a column a resource ("cpu": 3920m, "memory": 14Gi,
-        "pods", "nvidia.com/gpu"), and may have `family`, `boot` (60s), `boot_sigma` (of a lognormal whose median is
-        `boot`), `launch_failure` (a share), `limit`, `labels` (key=value, joined by commas) and `taints`. A TOML file
-        has an [[instance_type]] a type, whose keys are InstanceType's. CSV files follow the same rules as tables of
-        nodes and pods (docs/tables.md); skipped rows and columns are issued as `InputWarning`.
+        A CSV file has one row per type, with the columns `instance_type` and `price_per_hour` and one column per
+        resource, such as `cpu` (3920m), `memory` (14Gi), `pods` or `nvidia.com/gpu`. These columns are optional:
 
-        Raises InputError with file, row and key of what can't be read: a type without a price or with a negative
-        one, a quantity that is none, a key that nothing has (and the nearest that there is).
+        - `family` and `limit`, as in `InstanceType`
+        - `boot`: the boot time, such as 60s
+        - `boot_sigma`: the sigma of a lognormal boot time whose median is `boot`
+        - `launch_failure`: the fraction of launches that fail
+        - `labels`: key=value pairs, separated by commas
+        - `taints`
+
+        CSV files follow the same rules as tables of nodes and pods (docs/tables.md). A TOML file has one
+        ``[[instance_type]]`` table per type, whose keys are the arguments of `InstanceType`.
+
+        Parameters
+        ----------
+        path : str or path-like
+            A .csv or .toml file.
+
+        Returns
+        -------
+        InstanceCatalogue
+            The types, in file order.
+
+        Raises
+        ------
+        InputError
+            If a price is missing or negative, a quantity is invalid or a key is unknown. The message names the file,
+            the row and the key, and suggests the closest known key.
+
+        Warns
+        -----
+        InputWarning
+            If rows or columns of a CSV file are skipped.
         """
         file = _file(path, "read")
         if file.suffix.lower() == ".toml":
@@ -85,16 +137,26 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         return catalogue
 
     def save(self, path: str | PathLike[str]) -> None:
-        """Write a .csv file to be edited, which `load` reads.
+        """Write the catalog to a CSV file that can be edited and read with `load`.
 
-        Raises InputError for a type whose boot time is neither a time span nor a LogNormal: only TOML can say that;
-        OutputError if it can't be written.
+        Parameters
+        ----------
+        path : str or path-like
+            A .csv file.
+
+        Raises
+        ------
+        InputError
+            If `path` is not a .csv file, or a boot time is neither a duration nor a `LogNormal`. Only TOML can express
+            other distributions.
+        OutputError
+            If the file cannot be written.
         """
         import pandas as pd
 
         file = _file(path, "write")
         if file.suffix.lower() != ".csv":
-            raise InputError(f"cannot write the catalogue {str(file)!r}: wanted a .csv file")
+            raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
         resources = list(dict.fromkeys(name for one in self.values() for name in one.resources))
         rows = [_to_cells(one) for one in self.values()]
         save_table(pd.DataFrame(rows, columns=[_FIELDS[0], *resources, *_FIELDS[1:]], dtype=object), file, "catalogue")
@@ -114,14 +176,36 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         return len(self._types)
 
     def family(self, name: str) -> list[InstanceType]:
-        """The types of a family. Raises UnknownName if none is of it."""
+        """Return the instance types of a family.
+
+        Parameters
+        ----------
+        name : str
+            The name of the family.
+
+        Returns
+        -------
+        list of InstanceType
+            The types, in catalog order.
+
+        Raises
+        ------
+        UnknownName
+            If no type belongs to the family.
+        """
         found = [one for one in self._types.values() if one.family == name]
         if not found:
             raise UnknownName("family", name, {one.family for one in self._types.values()}, f"In {self.source}.")
         return found
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a type: see the frame `instance_types`."""
+        """Return the catalog as a table.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per instance type. See the `instance_types` frame for the columns.
+        """
         import pandas as pd
 
         names = dict.fromkeys(name for one in self.values() for name in one.amounts())
@@ -145,23 +229,23 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
             f"<td style='text-align:left'>{escape(told(one))}</td><td>{one.price_per_hour:.3f}</td></tr>"
             for one in self.values()
         )
-        return f"<table><tr><th>instance type</th><th>allocatable</th><th>price an hour</th></tr>{rows}</table>"
+        return f"<table><tr><th>instance type</th><th>allocatable</th><th>price per hour</th></tr>{rows}</table>"
 
 
 def catalogue_of(given: InstanceCatalogue | str | PathLike[str] | None, where: str) -> InstanceCatalogue:
-    """The catalogue, read if it is a file's name, the example if it is None. Raises InputError that says where."""
+    """Return a catalog as is, load it from a path, or return the example for None."""
     if given is None:
         return InstanceCatalogue.example()
     if isinstance(given, str | PathLike):
         return InstanceCatalogue.load(given)
     if not isinstance(given, InstanceCatalogue):
-        raise InputError(f"{where}: catalogue={given!r}; wanted an InstanceCatalogue, or a file's name")
+        raise InputError(f"{where}: catalogue={given!r}; expected an InstanceCatalogue or a file path")
     return given
 
 
 def _file(path: str | PathLike[str], verb: str) -> Path:
     if not isinstance(path, str | PathLike):
-        raise InputError(f"cannot {verb} the catalogue {path!r}: wanted a file's name")
+        raise InputError(f"cannot {verb} the catalogue {path!r}: expected a file path")
     return Path(path)
 
 
@@ -176,12 +260,12 @@ def _from_rows(rows: Iterable[tuple[str, Mapping[str, str]]]) -> list[InstanceTy
 
 
 def _of_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
-    """A row's cells as InstanceType's arguments; empty ones are left to the defaults."""
+    """Convert a row's cells to `InstanceType` arguments. Empty cells use the defaults."""
     name = cells["instance_type"]
     if not name:
-        raise InputError(f"{where}: no instance_type; wanted a name")
+        raise InputError(f"{where}: instance_type is empty; expected a name")
     if not cells["price_per_hour"]:
-        raise InputError(f"{where}: instance type {name!r} has no price_per_hour; wanted a number, 0 or more")
+        raise InputError(f"{where}: instance type {name!r} has no price_per_hour; expected a number, 0 or more")
     found: dict[str, Any] = {"name": name, "resources": {}}
     for key, text in cells.items():
         if key not in _FIELDS and text:
@@ -196,7 +280,7 @@ def _of_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
         pairs = [item.partition("=") for item in cells["labels"].split(",")]
         for key, equals, _ in pairs:
             if not equals or not key.strip():
-                raise InputError(f"{where}: instance type {name!r}, labels: {key!r}; wanted key=value, key=value")
+                raise InputError(f"{where}: instance type {name!r}, labels: {key!r}; expected key=value pairs")
         found["labels"] = {key.strip(): value.strip() for key, _, value in pairs}
     if cells.get("boot"):
         sigma = _read(float, cells.get("boot_sigma") or "0", f"{where}: instance type {name!r}, boot_sigma")
@@ -205,10 +289,10 @@ def _of_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
 
 
 def _to_cells(one: InstanceType) -> dict[str, Any]:
-    """What `_of_cells` reads."""
+    """Convert an instance type to the cells of a CSV row."""
     boot, sigma = (one.boot.median, one.boot.sigma) if isinstance(one.boot, LogNormal) else (one.boot, "")
     if not isinstance(boot, str | int | float):
-        raise InputError(f"{one}: boot={boot!r}; a CSV can hold a time span or a LogNormal")
+        raise InputError(f"{one}: cannot write boot={boot!r} to CSV; expected a duration or a LogNormal")
     taints = one.taints if isinstance(one.taints, str) else ",".join(one.taints)
     return {
         **one.resources,
@@ -226,7 +310,7 @@ def _from_toml(text: str, source: str) -> Iterator[InstanceType]:
             raise InputError(f"{source}: {UnknownName('key', key, ['instance_type'])}")
     listed = table.get("instance_type", [])
     if not isinstance(listed, list) or not all(isinstance(row, dict) for row in listed):
-        raise InputError(f"{source}: instance_type is no list of tables; wanted [[instance_type]]")
+        raise InputError(f"{source}: instance_type is not a list of tables; expected [[instance_type]]")
     for number, row in enumerate(listed, start=1):
         where = f"{source}, [[instance_type]] {row.get('name', number)!r}"
         for key in row:
@@ -234,7 +318,7 @@ def _from_toml(text: str, source: str) -> Iterator[InstanceType]:
                 raise InputError(f"{where}: {UnknownName('key', key, _TOML_FIELDS)}")
         for key in ("name", "resources", "price_per_hour"):
             if key not in row:
-                raise InputError(f"{where}: no {key}; wanted name, resources and price_per_hour")
+                raise InputError(f"{where}: {key} is missing; expected name, resources and price_per_hour")
         yield _made(where, **row)
 
 
@@ -249,4 +333,4 @@ def _read(make: Any, given: Any, where: str) -> Any:
     except InputError as error:
         raise InputError(f"{where}: {error}") from error
     except (TypeError, ValueError) as error:
-        raise InputError(f"{where}: {given!r} can't be read: {error}") from error
+        raise InputError(f"{where}: cannot parse {given!r}: {error}") from error

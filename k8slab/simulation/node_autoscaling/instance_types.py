@@ -1,4 +1,4 @@
-"""What a cloud sells, and the groups of nodes that autoscalers make of it: plain values, checked when they are made."""
+"""Instance types and node groups, as immutable values that are validated on construction."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Span, a
 from k8slab.units import Quantity, amount, duration_ns, format_amount
 from k8slab.validation import check_integer, check_number
 
-# Tells which group a node is of; a node without it belongs to none, and no autoscaler touches it.
+# The label that assigns a node to a group. Autoscalers ignore nodes without it.
 GROUP_LABEL: Final = "node-group"
 TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
 # Every kubelet sets these labels, and the same values under the deprecated prefix "beta.".
@@ -30,16 +30,35 @@ PLATFORM_LABELS: Final = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "am
 
 @dataclass(frozen=True, kw_only=True)
 class InstanceType:
-    """A kind of machine: what pods may use of it, what it costs, and how it comes.
+    """A machine type with its allocatable resources, price and launch behavior.
 
-    resources      : allocatable, {"cpu": "3920m", "memory": "14Gi", "pods": 58, "nvidia.com/gpu": 1}; else 110 pods
-    price_per_hour : of a node, from the instant it is launched until it is gone; in any one currency
-    boot           : from launch until the node is ready: a distribution, or a time span
-    launch_failure : the share of launches that the cloud refuses, from 0 to 1
-    limit          : so many at one time at the most, over all groups; None for no limit
-    family         : for people
+    Parameters
+    ----------
+    name : str
+        The name of the type.
+    resources : mapping of str to quantity
+        Allocatable resources, such as ``{"cpu": "3920m", "memory": "14Gi", "pods": 58, "nvidia.com/gpu": 1}``. "cpu"
+        and "memory" are required, and "pods" defaults to 110.
+    price_per_hour : float
+        The price of one node, charged from launch to termination. Use the same currency for all types.
+    family : str, default ""
+        A descriptive family name, which does not affect the simulation.
+    labels : mapping of str to str, optional
+        Labels of the nodes of this type.
+    taints : str or sequence of str, optional
+        Taints of the nodes of this type, such as "key=value:NoSchedule".
+    boot : Distribution, str, float or mapping, default "60s"
+        The time from launch until the node is ready: a distribution, or a duration as a string or in seconds. A mapping
+        holds the `kind` and the arguments of a distribution.
+    launch_failure : float, default 0.0
+        The probability that the cloud rejects a launch, from 0 to 1.
+    limit : int, optional
+        The maximum number of simultaneous nodes of this type over all groups. The default is no limit.
 
-    Raises InputError that names the type, the key and the value.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the type, the argument and its value.
     """
 
     name: str
@@ -56,13 +75,13 @@ class InstanceType:
         check_kinds(self, f"{self}", resources={"cpu": 4, "memory": "16Gi"})
         for name in (CPU, MEMORY):
             if name not in self.resources:
-                raise InputError(f"{self}: no {name}; wanted what pods may use of each of cpu and memory")
+                raise InputError(f"{self}: resources has no {name}; expected allocatable cpu and memory")
         for name, value in self.resources.items():
             if not (is_known(name) or name == GPU):
-                raise InputError(f"{self}: {name!r} is no resource that Kubernetes could have")
+                raise InputError(f"{self}: {name!r} is not a valid Kubernetes resource name")
             least = int(name in (CPU, MEMORY))
             if amount(name, value, f"{self}, {name}") < least:
-                raise InputError(f"{self}: {name}={value!r}; wanted {'more than 0' if least else '0 or more'}")
+                raise InputError(f"{self}: {name}={value!r}; expected {'more than 0' if least else '0 or more'}")
         check_number(self.price_per_hour, f"{self}: price_per_hour", 0)
         check_number(self.launch_failure, f"{self}: launch_failure", 0, 1)
         if self.limit is not None:
@@ -71,7 +90,7 @@ class InstanceType:
         if isinstance(self.boot, Mapping):
             object.__setattr__(self, "boot", _distribution(self.boot, f"{self}, boot"))
         try:
-            as_distribution(self.boot)  # type: ignore[arg-type]  # a mapping no more
+            as_distribution(self.boot)  # type: ignore[arg-type]  # mappings are already converted
         except InputError as error:
             raise InputError(f"{self}, boot: {error}") from error
 
@@ -79,25 +98,66 @@ class InstanceType:
         return f"instance type {self.name!r}"
 
     def amounts(self) -> dict[str, int]:
-        """Allocatable in whole milli-CPU, bytes and counts, by resource."""
+        """Return the allocatable resources in base units.
+
+        Returns
+        -------
+        dict of str to int
+            The amount of each resource in millicores, bytes or a count.
+        """
         return {PODS: 110, **{name: amount(name, value) for name, value in self.resources.items()}}
 
     def vector(self, schema: ResourceSchema) -> Ints:
-        """int64[R]: allocatable of the schema's resources; of others nobody asks anything."""
+        """Return the allocatable resources as a vector.
+
+        Parameters
+        ----------
+        schema : ResourceSchema
+            The resources to include. Others are omitted, because no pod requests them.
+
+        Returns
+        -------
+        numpy.ndarray of int64, shape (R,)
+            The amount of each resource, in schema order and base units.
+        """
         return schema.vector({name: value for name, value in self.amounts().items() if name in schema.names})
 
 
 @dataclass(frozen=True, kw_only=True)
 class NodeGroup:
-    """Nodes of one instance type, of which there are between `min_size` and `max_size`.
+    """A group of between `min_size` and `max_size` nodes of one instance type.
 
-    initial        : how many there are at the start, in clusters that `cluster_of` makes; min_size by default
-    labels, taints : beside the type's own
-    zone           : of all its nodes
-    all_or_nothing : it has either no nodes or max_size of them
-    utilization_threshold, unneeded_time, unready_time : of this group in place of the autoscaler's
+    Parameters
+    ----------
+    name : str
+        The name of the group. Its nodes are named NAME-0, NAME-1, and so on.
+    instance_type : InstanceType
+        The type of its nodes.
+    min_size : int, default 0
+        The minimum number of nodes.
+    max_size : int, default 10
+        The maximum number of nodes.
+    initial : int, optional
+        The number of nodes that `cluster_of` creates. The default is `min_size`.
+    labels : mapping of str to str, optional
+        Node labels, in addition to those of the instance type.
+    taints : str or sequence of str, optional
+        Node taints such as "key=value:NoSchedule", in addition to those of the instance type.
+    zone : str, default ""
+        The zone of all of its nodes, or "" for no zone label.
+    all_or_nothing : bool, default False
+        Whether the group scales atomically, so that it has either no nodes or `max_size` nodes.
+    utilization_threshold : float, optional
+        Overrides the autoscaler's scale-down threshold, from 0 to 1, for this group.
+    unneeded_time : str or float, optional
+        Overrides the autoscaler's `unneeded_time`, as a duration such as "10m" or in seconds.
+    unready_time : str or float, optional
+        Overrides the autoscaler's `unready_time`, in the same form.
 
-    Raises InputError that names the group, the key and the value.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the group, the argument and its value.
     """
 
     name: str
@@ -116,7 +176,7 @@ class NodeGroup:
     def __post_init__(self) -> None:
         check_kinds(self, f"{self}")
         if not isinstance(self.instance_type, InstanceType):
-            raise InputError(f"{self}: instance_type={self.instance_type!r}; wanted an InstanceType")
+            raise InputError(f"{self}: instance_type={self.instance_type!r}; expected an InstanceType")
         check_integer(self.min_size, f"{self}: min_size", 0)
         check_integer(self.max_size, f"{self}: max_size", 1)
         if self.min_size > self.max_size:
@@ -133,9 +193,9 @@ class NodeGroup:
         if limit is not None and self.min_size > limit:
             raise InputError(f"{self}: min_size={self.min_size} is above the limit of {self.instance_type}, {limit}")
         if self.all_or_nothing and self.initial not in (None, 0, self.max_size):
-            raise InputError(f"{self}: all or nothing, but initial={self.initial}; wanted 0 or {self.max_size}")
+            raise InputError(f"{self}: initial={self.initial} with all_or_nothing; expected 0 or {self.max_size}")
         if self.all_or_nothing and self.min_size not in (0, self.max_size):
-            raise InputError(f"{self}: all or nothing, but min_size={self.min_size}; wanted 0 or {self.max_size}")
+            raise InputError(f"{self}: min_size={self.min_size} with all_or_nothing; expected 0 or {self.max_size}")
         if self.utilization_threshold is not None:
             check_number(self.utilization_threshold, f"{self}: utilization_threshold", 0, 1)
         for key in ("unneeded_time", "unready_time"):
@@ -148,11 +208,17 @@ class NodeGroup:
 
     @property
     def first_size(self) -> int:
-        """How many nodes it starts with."""
+        """The initial number of nodes: `initial` if it is set, and `min_size` otherwise."""
         return self.min_size if self.initial is None else self.initial
 
     def node_labels(self) -> dict[str, str]:
-        """Return the labels of its nodes. The platform is linux/amd64 unless the type or the group sets another."""
+        """Return the labels of the group's nodes.
+
+        Returns
+        -------
+        dict of str to str
+            The labels. The platform is linux/amd64 unless the type or the group sets another.
+        """
         own = {GROUP_LABEL: self.name, TYPE_LABEL: self.instance_type.name, **self.labels}
         labels = {**self.instance_type.labels, **own, **({ZONE: self.zone} if self.zone else {})}
         for key, default in PLATFORM_LABELS.items():
@@ -161,15 +227,36 @@ class NodeGroup:
         return labels
 
     def node_taints(self) -> Taints:
-        """What its nodes are tainted with."""
+        """Return the taints of the group's nodes.
+
+        Returns
+        -------
+        tuple of Taint
+            The taints of the instance type, followed by those of the group.
+        """
         return (*_parsed_taints(self.instance_type), *_parsed_taints(self))
 
 
 def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
-    """A cluster of what the groups start with, its nodes called GROUP-0, GROUP-1, ...
+    """Create a cluster from the initial nodes of node groups.
 
-    The cluster is empty if no group starts with a node. Raises InputError for two groups of one name.
+    Parameters
+    ----------
+    groups : sequence of NodeGroup
+        The node groups.
 
+    Returns
+    -------
+    Cluster
+        The nodes, named GROUP-0, GROUP-1, and so on. The cluster is empty if no group starts with a node.
+
+    Raises
+    ------
+    InputError
+        If `groups` is empty, two groups have the same name, or the initial nodes exceed an instance type's limit.
+
+    Examples
+    --------
     >>> small = InstanceType(name="small", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
     >>> cluster_of([NodeGroup(name="web", instance_type=small, initial=3)])
     Cluster(3 nodes, 12 cores, 48 GiB)
@@ -186,7 +273,7 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
         names,
         allocatable.repeat([group.first_size for group in groups], axis=1),
         schema,
-        # As every node has it, and those that join later do.
+        # Every node has a hostname label, including those that join later.
         labels={**{key: Codes.of([found.get(key) for found in labels]) for key in keys}, HOSTNAME: Codes.of(names)},
         taints=Codes.of([group.node_taints() for group in each]),
         source=f"node groups {', '.join(group.name for group in groups)}",
@@ -194,39 +281,41 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
 
 
 def check_groups(groups: Sequence[NodeGroup]) -> None:
-    """Raises InputError for none, for what is no group, for two of one name, and for limits that minima exceed."""
+    """Raise InputError unless there are groups, with unique names and initial sizes within the limits."""
     if not groups:
-        raise InputError("no node groups; wanted at least one")
+        raise InputError("no node groups; expected at least one")
     names = []
     least: dict[str, int] = {}
     for group in groups:
         if not isinstance(group, NodeGroup):
-            raise InputError(f"groups holds a {type(group).__name__}; wanted a NodeGroup")
+            raise InputError(f"groups contains a {type(group).__name__}; expected a NodeGroup")
         names.append(group.name)
         if names.count(group.name) > 1:
-            raise InputError(f"two node groups are named {group.name!r}; wanted a name of its own for each")
+            raise InputError(f"two node groups are named {group.name!r}; expected unique names")
         NODES.check(sum(least.values()) + group.first_size, "all node groups together")
         kind = group.instance_type
         least[kind.name] = least.get(kind.name, 0) + group.first_size
         if kind.limit is not None and least[kind.name] > kind.limit:
-            raise InputError(f"{group}: with it {least[kind.name]} of {kind} are there from the start, of {kind.limit}")
+            raise InputError(
+                f"{group}: the groups start with {least[kind.name]} nodes of {kind}, above its limit of {kind.limit}"
+            )
 
 
 def told(one: InstanceType) -> str:
-    """What a type has, for people: "3.92 cpu, 14 GiB, 58 pods"."""
+    """Format a type's allocatable resources for display."""
     return ", ".join(f"{format_amount(name, value)} {name}" for name, value in one.amounts().items())
 
 
 def _distribution(table: Mapping[str, Any], where: str) -> Distribution:
     kind = table.get("kind")
     if not isinstance(kind, str) or kind not in DISTRIBUTIONS:
-        raise InputError(f"{where}: kind={kind!r}; wanted one of {', '.join(DISTRIBUTIONS)}")
+        raise InputError(f"{where}: kind={kind!r}; expected one of {', '.join(DISTRIBUTIONS)}")
     made = DISTRIBUTIONS[kind]
     known = [one.name for one in fields(made) if one.init]
     given = {key: value for key, value in table.items() if key != "kind"}
     for key in given:
         if key not in known:
-            raise InputError(f"{where}: {kind} has no {key!r}; wanted {', '.join(known)}")
+            raise InputError(f"{where}: {kind} has no parameter {key!r}; expected one of {', '.join(known)}")
     try:
         found: Distribution = made(**given)
     except (TypeError, InputError) as error:
@@ -235,12 +324,12 @@ def _distribution(table: Mapping[str, Any], where: str) -> Distribution:
 
 
 def _parsed_taints(one: InstanceType | NodeGroup) -> Taints:
-    wanted = 'texts such as "key=value:NoSchedule"'
+    wanted = 'strings such as "key=value:NoSchedule"'
     texts = (one.taints,) if isinstance(one.taints, str) else listed(one.taints, f"{one}: taints", wanted)
     for text in texts:
         if not isinstance(text, str):
-            raise InputError(f"{one}: taint {text!r}; wanted {TAINTS_WANTED}")
+            raise InputError(f"{one}: invalid taint {text!r}; expected {TAINTS_WANTED}")
     try:
         return parse_taints(",".join(texts))
     except ValueError as error:
-        raise InputError(f"{one}: taint {error.args[0]!r}; wanted {TAINTS_WANTED}") from error
+        raise InputError(f"{one}: invalid taint {error.args[0]!r}; expected {TAINTS_WANTED}") from error

@@ -1,4 +1,4 @@
-"""Karpenter, as data: node pools whose nodes may be of many types, and the loop that is made of them."""
+"""The user-facing configuration of Karpenter and its node pools, and the construction of its controller."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, is_integer
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
-# Of one type of a pool; what bounds a pool are its limits.
+# The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.
 MOST_NODES: Final = 1_000_000
 PREFERENCE_POLICIES: Final = ("Respect", "Ignore")
 _SPANS: Final = ("batch_idle", "batch_max", "poll", "validation", "registration")
@@ -49,13 +49,25 @@ _SPANS: Final = ("batch_idle", "batch_max", "poll", "validation", "registration"
 
 @dataclass(frozen=True, kw_only=True)
 class NodeBudget:
-    """How many of a pool's nodes may be disrupted at once; the default pool's is 10 %.
+    """A disruption budget, which limits how many nodes of a Karpenter node pool are disrupted at once.
 
-    nodes    : "10" or "10%", of the pool's nodes, rounded up; those that are on their way out or not ready count
-    reasons  : what it holds for, of Empty, Underutilized and Drifted; none for all
-    schedule : cron in UTC, or @daily; it holds for `duration` from each hit, and always without either
+    Parameters
+    ----------
+    nodes : str, default "10%"
+        A count such as "10", or a percentage of the pool's nodes, rounded up. Nodes that are being deleted or are not
+        ready count against it.
+    reasons : sequence of str, optional
+        The disruption reasons that it applies to: "Empty", "Underutilized" or "Drifted". The default is all of them.
+    schedule : str, optional
+        When the budget becomes active, as a cron schedule in UTC or a descriptor such as "@daily". Requires `duration`.
+        Without both, the budget is always active.
+    duration : str or float, optional
+        How long the budget stays active each time, as a duration such as "8h" or in seconds. Requires `schedule`.
 
-    Raises InputError that names the key and the value.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the argument and its value.
     """
 
     nodes: str = "10%"
@@ -64,13 +76,13 @@ class NodeBudget:
     duration: Span | None = None
 
     def __post_init__(self) -> None:
-        for reason in listed(self.reasons, f"{self}: reasons", f"some of {', '.join(REASONS)}"):
+        for reason in listed(self.reasons, f"{self}: reasons", f"names from {', '.join(REASONS)}"):
             if reason not in REASONS:
                 raise UnknownName("reason", reason, REASONS, f"In {self}.")
         try:
-            # As the NodePool's schema has it: no negative number, and no more than all.
+            # As in the NodePool schema: not negative, and at most 100%.
             if self.rule().allowed(100) < 0 or (str(self.nodes).endswith("%") and self.rule().allowed(100) > 100):
-                raise InputError('wanted 0 or more, or "0%" to "100%"')
+                raise InputError('expected 0 or more, or "0%" to "100%"')
             if self.schedule is not None:
                 Cron.parse(str(self.schedule))
         except InputError as error:
@@ -80,7 +92,13 @@ class NodeBudget:
         return f"budget of {self.nodes!r} nodes"
 
     def rule(self) -> budgets.NodeBudget:
-        """As the rules want it."""
+        """Convert the budget to the form that the controller evaluates.
+
+        Returns
+        -------
+        k8slab.domain.node_autoscaling.karpenter.budgets.NodeBudget
+            The budget, with its duration as a `timedelta`.
+        """
         lasts = None
         if self.duration is not None:
             lasts = timedelta(microseconds=duration_ns(self.duration, f"{self}: duration", least_ns=1000) // 1000)
@@ -89,21 +107,50 @@ class NodeBudget:
 
 @dataclass(frozen=True, kw_only=True)
 class NodePool:
-    """Nodes that are launched and ended one by one, each of whichever type is cheapest for its pods.
+    """A Karpenter node pool. Nodes are launched individually, each as the cheapest type that fits its pods.
 
-    instance_types : InstanceTypes, or names in the autoscaler's catalogue; () for all of it. One with the label
-                     karpenter.sh/capacity-type "spot" is spot capacity
-    weight         : pools of larger weight are asked first, those of equal weight by name
-    limits         : of what all its nodes have together but those on their way out, {"cpu": 1000, "memory": "1000Gi"}
-    labels, taints : of its nodes, beside the types' own      zones : of which each node has one; () for none
-    consolidation_policy : WhenEmpty, WhenEmptyOrUnderutilized or Balanced (with balanced_k)
-    consolidate_after : a node may go so long after a pod last came or went there; "Never" for never
-    budgets        : NodeBudgets or tables of their keys; () holds nothing back
-    expire_after   : nodes go at this age, whatever budgets say; "Never", where upstream has 720h
-    termination_grace_period : after so long a node goes whatever holds it; None for as long as it takes
-    initial        : {"general-4": 2}, how many there are at the start, in clusters that `cluster_of` makes
+    Durations are strings such as "10m", or numbers of seconds.
 
-    Raises InputError that names the pool, the key and the value.
+    Parameters
+    ----------
+    name : str, default "default"
+        The name of the pool.
+    instance_types : sequence of InstanceType or str, optional
+        The allowed types, or their names in the autoscaler's catalog. The default is the whole catalog. A type with the
+        label ``karpenter.sh/capacity-type=spot`` is spot capacity.
+    weight : int, default 0
+        From 0 to 100. Pools are tried by decreasing weight, and then by name.
+    limits : mapping of str to quantity, optional
+        Limits on the total resources of the pool's nodes, such as ``{"cpu": 1000, "memory": "1000Gi"}``. Nodes that are
+        being deleted do not count. The default is no limit.
+    labels : mapping of str to str, optional
+        Node labels, in addition to those of the instance type.
+    taints : str or sequence of str, optional
+        Node taints such as "key=value:NoSchedule", in addition to those of the instance type.
+    zones : sequence of str, optional
+        The zones in which nodes can be launched. By default, nodes have no zone.
+    consolidation_policy : {"WhenEmptyOrUnderutilized", "WhenEmpty", "Balanced"}
+        Which nodes may be consolidated. The default is "WhenEmptyOrUnderutilized".
+    consolidate_after : str or float, default 0
+        How long after its last pod was added or removed a node may be consolidated. "Never" disables consolidation.
+    balanced_k : float, default 2.0
+        For the "Balanced" policy only. A move is accepted if the fraction of the pool's price that it saves, divided by
+        its fraction of the pool's disruption cost, is at least 1 / k.
+    budgets : sequence of NodeBudget or mapping, default (NodeBudget(),)
+        The disruption budgets, or mappings of their arguments. The default allows 10% of the nodes, and an empty
+        sequence sets no limit.
+    expire_after : str or float, default "Never"
+        The age at which a node is drained, regardless of `budgets`. Upstream's default is 720h.
+    termination_grace_period : str or float, optional
+        How long a drain may take before the remaining pods are force-deleted. The default is no limit.
+    initial : mapping of str to int, optional
+        The number of nodes that `cluster_of` creates, by instance type, such as ``{"general-4": 2}``. The default is
+        none.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the pool, the argument and its value.
     """
 
     name: str = "default"
@@ -126,23 +173,23 @@ class NodePool:
         if self.consolidation_policy not in POLICIES:
             raise UnknownName("consolidation policy", self.consolidation_policy, POLICIES, f"In {self}.")
         if self.balanced_k != BALANCED_K and self.consolidation_policy != BALANCED:
-            raise InputError(f"{self}: balanced_k={self.balanced_k!r} without consolidation_policy={BALANCED!r}")
+            raise InputError(f"{self}: balanced_k={self.balanced_k!r} requires consolidation_policy={BALANCED!r}")
         check_positive(self.balanced_k, f"{self}: balanced_k")
         whole = is_integer(self.weight)
         if not whole or not 0 <= self.weight <= 100:
-            raise InputError(f"{self}: weight={self.weight!r}; wanted a whole number from 0 to 100")
+            raise InputError(f"{self}: weight={self.weight!r}; expected an integer from 0 to 100")
         for name, value in self.limits.items():
             if amount(name, value, f"{self}, limits, {name}") < 0:
-                raise InputError(f"{self}: limits, {name}={value!r} is negative")
+                raise InputError(f"{self}: limits, {name}={value!r} is negative; expected 0 or more")
         _span(self, "consolidate_after", 0)
         _span(self, "expire_after", 1)
         if self.termination_grace_period is not None:
             duration_ns(self.termination_grace_period, f"{self}: termination_grace_period")
         for name, count in self.initial.items():
             whole_of(count, f"{self}: initial, {name}", 0, MOST_NODES)
-        listed(self.instance_types, f"{self}: instance_types", "InstanceTypes, or of their names", InstanceType | str)
-        listed(self.zones, f"{self}: zones", "their names", str)
-        found = listed(self.budgets, f"{self}: budgets", "NodeBudgets, or of their keys and values")
+        listed(self.instance_types, f"{self}: instance_types", "InstanceTypes or their names", InstanceType | str)
+        listed(self.zones, f"{self}: zones", "zone names", str)
+        found = listed(self.budgets, f"{self}: budgets", "NodeBudgets or mappings of their arguments")
         object.__setattr__(self, "budgets", tuple(self._budget(one) for one in found))
 
     def __str__(self) -> str:
@@ -152,7 +199,7 @@ class NodePool:
         if isinstance(given, NodeBudget):
             return given
         if not isinstance(given, Mapping):
-            raise InputError(f"{self}: budgets holds {given!r}; wanted a NodeBudget or its keys and values")
+            raise InputError(f"{self}: budgets contains {given!r}; expected a NodeBudget or a mapping of its arguments")
         known = [one.name for one in fields(NodeBudget)]
         for key in given:
             if key not in known:
@@ -165,7 +212,23 @@ class NodePool:
             raise InputError(f"{self}: {error}") from error
 
     def groups(self, types: Sequence[InstanceType]) -> tuple[NodeGroup, ...]:
-        """A node group for each of these types, and zone: what its nodes are counted and paid by."""
+        """Return one node group per instance type and zone, by which nodes are counted and billed.
+
+        Parameters
+        ----------
+        types : sequence of InstanceType
+            The pool's instance types.
+
+        Returns
+        -------
+        tuple of NodeGroup
+            The groups, named POOL.TYPE or POOL.TYPE.ZONE.
+
+        Raises
+        ------
+        UnknownName
+            If `initial` names a type that is not in `types`.
+        """
         known = [one.name for one in types]
         for name in self.initial:
             if name not in known:
@@ -175,7 +238,7 @@ class NodePool:
             labels = {CAPACITY_TYPE: one.labels.get(CAPACITY_TYPE, "on-demand"), **self.labels, POOL_LABEL: self.name}
             for number, zone in enumerate(self.zones or ("",)):
                 name = f"{self.name}.{one.name}{'.' + zone if zone else ''}"
-                # Those of the start are shared out over the zones, the first ones get one more.
+                # Initial nodes are spread evenly over the zones. The first zones get the remainder.
                 share, rest = divmod(self.initial.get(one.name, 0), len(self.zones) or 1)
                 found.append(
                     NodeGroup(
@@ -186,7 +249,23 @@ class NodePool:
         return tuple(found)
 
     def rules(self, schema: ResourceSchema) -> Pool:
-        """As the loop wants it. UnknownName for a limit on what no node has."""
+        """Convert the pool to the controller's configuration.
+
+        Parameters
+        ----------
+        schema : ResourceSchema
+            The resources of the cluster.
+
+        Returns
+        -------
+        PoolConfig
+            The settings, with limits as a vector and durations in ns.
+
+        Raises
+        ------
+        UnknownName
+            If `limits` names a resource that is not in `schema`.
+        """
         limits = np.full(len(schema), UNLIMITED, dtype=np.int64)
         for name, value in self.limits.items():
             if name not in schema.names:
@@ -202,28 +281,56 @@ class NodePool:
 
 @dataclass(frozen=True, kw_only=True)
 class Karpenter:
-    """Karpenter; the defaults are upstream's.
+    """A simulated Karpenter, which provisions and consolidates nodes. The defaults are upstream's.
 
-    node_pools : NodePools, or tables of their keys
-    catalogue  : an InstanceCatalogue or a file of one; the embedded example by default
-    batch_idle, batch_max : pods are looked at together so long after the last of them came, or the first
-    poll       : how often nodes are looked at; validation : a decision is looked at again after so long
-    registration : a node that isn't there after so long is given up
-    spot_to_spot : the feature gate SpotToSpotConsolidation
-    preference_policy : "Respect", or "Ignore" for pods that are looked at as if they preferred nothing
-    evict_bare_pods : pods of no workload are evicted like all others, and wait for another node; False keeps their node
-    starts     : the date of the run's beginning in UTC, for budgets with a schedule; a Monday at midnight by default
+    Durations are strings such as "10s", or numbers of seconds.
 
-    A node is left alone that has the label karpenter.sh/do-not-disrupt=true, or a pod with it.
+    Parameters
+    ----------
+    node_pools : sequence of NodePool or mapping, default (NodePool(),)
+        The node pools, or mappings of their arguments.
+    catalogue : InstanceCatalogue or str, optional
+        The instance types, or the path of a catalog file. The default is `InstanceCatalogue.example()`.
+    batch_idle : str or float, default "1s"
+        A batch of pending pods closes when no pod has arrived for this long.
+    batch_max : str or float, default "10s"
+        The maximum duration of a batch, from its first pod.
+    poll : str or float, default "10s"
+        The interval between scans for disruption candidates.
+    validation : str or float, default "15s"
+        The delay before a disruption command is validated and executed.
+    registration : str or float, default "15m"
+        A launched node that has not joined after this time is abandoned.
+    spot_to_spot : bool, default False
+        The SpotToSpotConsolidation feature gate.
+    preference_policy : {"Respect", "Ignore"}, default "Respect"
+        Whether the scheduling simulation considers the preferences of pods. See Notes.
+    evict_bare_pods : bool, default True
+        Whether pods without a controller are evicted, after which they are pending again. If False, they block the
+        disruption of their node.
+    starts : str or datetime, default "2024-01-01T00:00"
+        The date at which the run starts, for budgets with a schedule. It is in UTC unless it has a time zone. The
+        default is a Monday at midnight.
+    name : str, default "karpenter"
+        The name of the autoscaler in results and error messages.
 
-    What a pod prefers is required at first, of new nodes as in consolidation, and of several required node terms the
-    first. If it fits nowhere it gives up one after another: required node terms but the last, preferred pod affinity,
-    anti-affinity, node affinity, ScheduleAnyway constraints, and at last it puts up with PreferNoSchedule taints. So
-    nodes may be launched, or kept, for a preference alone. Where no node pool has a PreferNoSchedule taint, nodes that
-    have one are never counted on. Runs with such pods take longer, up to four times where a pool has such a taint;
-    preference_policy="Ignore" spares them that, but for required terms and taints.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the autoscaler, the argument and its value.
 
-    Raises InputError that names the autoscaler, the key and the value.
+    Notes
+    -----
+    A node is not disrupted if it or one of its pods has the label ``karpenter.sh/do-not-disrupt=true``.
+
+    In both provisioning and consolidation, a pod's preferences start as requirements, and only the first of several
+    required node affinity terms applies. If the pod does not fit, constraints are relaxed one at a time: required node
+    terms except the last, preferred pod affinity, anti-affinity, node affinity, ScheduleAnyway constraints and finally
+    PreferNoSchedule taints. A preference alone can therefore cause a node to be launched or kept. If no node pool has
+    a PreferNoSchedule taint, such taints are never relaxed, and the simulation does not use the nodes that have one.
+
+    Runs with preferences take longer, up to four times as long if a pool has a PreferNoSchedule taint.
+    ``preference_policy="Ignore"`` avoids this cost, except for required terms and taints.
     """
 
     node_pools: Sequence[NodePool | Mapping[str, Any]] = field(default_factory=lambda: (NodePool(),))
@@ -254,7 +361,7 @@ class Karpenter:
 
     @property
     def groups(self) -> tuple[NodeGroup, ...]:
-        """A node group for each type and zone of each pool; `cluster_of` makes a cluster of them."""
+        """One node group per pool, instance type and zone. Pass them to `cluster_of` to create a cluster."""
         found: tuple[NodeGroup, ...] = self._groups  # type: ignore[attr-defined]  # set above: the dataclass is frozen
         return found
 
@@ -275,7 +382,13 @@ class Karpenter:
         return tuple(found)
 
     def config(self) -> KarpenterConfig:
-        """As the loop wants it."""
+        """Convert the settings to the controller's configuration.
+
+        Returns
+        -------
+        KarpenterConfig
+            The settings, with durations in ns.
+        """
         ns = {key: duration_ns(getattr(self, key)) for key in _SPANS}
         if ns["batch_idle"] > ns["batch_max"]:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
@@ -290,10 +403,26 @@ class Karpenter:
             date = datetime.fromisoformat(self.starts) if isinstance(self.starts, str) else self.starts
             return date.replace(tzinfo=UTC) if date.tzinfo is None else date.astimezone(UTC)
         except (AttributeError, ValueError) as error:
-            raise InputError(f'{self}: starts={self.starts!r}; wanted a date such as "2024-01-01T08:00"') from error
+            raise InputError(f'{self}: starts={self.starts!r}; expected a date such as "2024-01-01T08:00"') from error
 
     def build(self, world: World) -> ControllerPort:
-        """The loop; adds the cloud, and an evictor if nobody else has brought one."""
+        """Create the controller. Also adds the cloud provider, and an evictor if the simulation has none.
+
+        Parameters
+        ----------
+        world : World
+            The components of the simulation run.
+
+        Returns
+        -------
+        ControllerPort
+            The Karpenter controller.
+
+        Raises
+        ------
+        InputError
+            If a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
+        """
         pools = self._ordered()
         cloud = Cloud(world, self.groups)
         evictor, pdbs = evicting(world)
@@ -315,7 +444,10 @@ class Karpenter:
 
 
 def _unhelped(world: World) -> Callable[[], Ints]:
-    """Gives int64[], pods that found no node and that nobody makes room for; the same array while they are the same."""
+    """Return a function that lists the unschedulable pods without a nominated node.
+
+    The function returns the same array object for as long as the scheduler's list is unchanged.
+    """
     listed = found = world.scheduler.waiting_rows
 
     def waiting() -> Ints:
@@ -329,15 +461,15 @@ def _unhelped(world: World) -> Callable[[], Ints]:
 
 
 def pools_of(given: Sequence[NodePool | Mapping[str, Any]], where: str) -> tuple[NodePool, ...]:
-    """The pools, those that are tables made. Raises InputError that says where, for none and for two of one name."""
+    """Return the pools, with mappings converted to `NodePool`. They must be non-empty and uniquely named."""
     known = [one.name for one in fields(NodePool)]
     found: list[NodePool] = []
-    for one in listed(given, f"{where}: node_pools", "NodePools, or of their keys and values"):
+    for one in listed(given, f"{where}: node_pools", "NodePools or mappings of their arguments"):
         if isinstance(one, NodePool):
             found.append(one)
             continue
         if not isinstance(one, Mapping):
-            raise InputError(f"{where}: node_pools holds {one!r}; wanted a NodePool or its keys and values")
+            raise InputError(f"{where}: node_pools contains {one!r}; expected a NodePool or a mapping")
         for key in one:
             if key not in known:
                 raise UnknownName("key", str(key), known, f"In {where}, node pool {one.get('name', 'default')!r}.")
@@ -348,11 +480,11 @@ def pools_of(given: Sequence[NodePool | Mapping[str, Any]], where: str) -> tuple
         except InputError as error:
             raise InputError(f"{where}: {error}") from error
     if not found:
-        raise InputError(f"{where}: no node pools; wanted at least one")
+        raise InputError(f"{where}: no node pools; expected at least one")
     names = [one.name for one in found]
     for name in names:
         if names.count(name) > 1:
-            raise InputError(f"{where}: two node pools are named {name!r}; wanted a name of its own for each")
+            raise InputError(f"{where}: two node pools are named {name!r}; expected unique names")
     return tuple(found)
 
 
