@@ -1,11 +1,12 @@
-"""The Raft laboratory by one name: `from k8slab import raft`.
+"""Public API for Raft experiments: `from k8slab import raft`.
+
+`RaftLab` runs a simulated cluster under injected faults. `run_elections` and `run_replication` run compiled
+Monte Carlo models. Names are imported on first use. For example::
 
     lab = raft.RaftLab(members=5, seed=1, network=raft.NetworkModel(loss=0.1))
     run = lab.run(raft.Crash(900 * raft.MS, raft.LEADER, down_ns=500 * raft.MS))
     run.plot.timeline()
     raft.ablate_elections("loss").plot()
-
-Names load when first used.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The switches of a Raft member, each of which can be turned for an experiment."""
+"""Configuration of a Raft member. Each protocol extension can be enabled separately for experiments."""
 
 from __future__ import annotations
 
@@ -11,33 +11,63 @@ from k8slab.errors import InputError
 
 @dataclass(frozen=True)
 class RaftConfig:
-    """How a member behaves; the defaults are plain Raft, with every safety rule and no refinement.
+    """Configuration of a Raft member.
 
-    election_ticks        : least ticks of patience with a silent leader; each time between this and
-                            twice as many, less one (Raft §5.2)
-    heartbeat_ticks       : ticks between a leader's heartbeats
-    pre_vote              : ask whether an election could be won before starting one (thesis §9.6)
-    check_quorum          : a leader that hears no majority for an election timeout steps down (thesis §6.2)
-    leader_stickiness     : with check_quorum, ignore candidates while a leader is heard (thesis §4.2.3)
-    answer_older_terms    : whoever speaks in an older term is told the newer one (Raft figure 2). Without it, as in
-                            etcd, a candidate is not, and a leader only with pre_vote or check_quorum: it hears of
-                            newer terms from candidates, and never from one that knows only an older membership
-    lease_reads           : answer reads on the leader's lease, without a round of heartbeats (thesis §6.4.1);
-                            unsafe without check_quorum, or if clocks drift by more than its margin
-    forward_proposals     : a follower passes proposals on to its leader instead of refusing them
-    step_down_on_removal  : a leader that is removed or becomes a learner steps down at once
-    validate_changes      : a leader strikes out a change of membership that can't be made now
-    election_entry        : a new leader appends an empty entry, so that it can commit (Raft §8)
-    fast_backtracking     : skip a whole term a message where logs differ (Raft §5.3)
-    async_storage         : ready() may be asked again before what it said has been done
-    max_message_bytes     : entries of one append together; one entry always goes
-    max_inflight_messages : appends on their way to a follower that replicates
-    max_inflight_bytes    : their bytes together
-    max_uncommitted_bytes : data proposed and not yet applied; more is refused
-    max_applying_bytes    : entries handed out to be applied and not yet acknowledged
-    max_entry_bytes       : data of one entry; more is an error
-    payload_bytes         : the size of an entry's data
-    seed                  : of the election timeouts, along with the member's name
+    The defaults give basic Raft: every safety rule applies, and PreVote, CheckQuorum and lease reads are disabled.
+
+    Parameters
+    ----------
+    election_ticks : int, default 10
+        Minimum election timeout, in ticks. Each timeout is drawn uniformly from `election_ticks` to
+        `2 * election_ticks - 1` (Raft §5.2).
+    heartbeat_ticks : int, default 1
+        Heartbeat interval, in ticks.
+    pre_vote : bool, default False
+        PreVote: check that an election can be won before incrementing the term (thesis §9.6).
+    check_quorum : bool, default False
+        CheckQuorum: a leader steps down if it hears from no majority for an election timeout (thesis §6.2).
+    leader_stickiness : bool, default True
+        With `check_quorum`, ignore vote requests while in contact with a leader (thesis §4.2.3).
+    answer_older_terms : bool, default False
+        Respond to a request from a stale term with the current term (Raft figure 2). If False, as in etcd, a stale
+        candidate gets no response, and a stale leader gets one only with `pre_vote` or `check_quorum`. That leader
+        then learns newer terms from vote requests, which a candidate with an outdated membership may never send it.
+    lease_reads : bool, default False
+        Serve reads from the leader's lease, without a round of heartbeats (thesis §6.4.1). Unsafe without
+        `check_quorum`, or if clock drift exceeds the margin of the lease.
+    forward_proposals : bool, default True
+        A follower forwards proposals to its leader instead of rejecting them.
+    step_down_on_removal : bool, default False
+        A leader steps down as soon as it is removed or demoted to learner.
+    validate_changes : bool, default True
+        A leader replaces a membership change that is currently invalid with an empty entry.
+    election_entry : bool, default True
+        A new leader appends a no-op entry, so that it can commit entries of earlier terms (Raft §8).
+    fast_backtracking : bool, default True
+        Where logs diverge, skip a whole term per rejected append instead of one entry (Raft §5.3).
+    async_storage : bool, default False
+        Allow another call of `Raft.ready` before the previous batch is acknowledged.
+    max_message_bytes : int, default unlimited
+        Maximum total size of the entries in one append message. One entry is always allowed.
+    max_inflight_messages : int, default 256
+        Maximum number of unacknowledged append messages per follower in the replicate state.
+    max_inflight_bytes : int, default unlimited
+        Maximum total payload of those messages.
+    max_uncommitted_bytes : int, default unlimited
+        Maximum payload that is proposed but not yet applied. Further proposals are rejected.
+    max_applying_bytes : int, default unlimited
+        Maximum size of the entries that were returned for applying and are not yet acknowledged.
+    max_entry_bytes : int, default unlimited
+        Maximum payload of one entry. A larger proposal raises `EntryTooLarge`.
+    payload_bytes : callable, default `payload_size`
+        Returns the size of an entry's data, in bytes.
+    seed : int, default 0
+        Seed of the election timeouts, combined with the member ID.
+
+    Raises
+    ------
+    InputError
+        If `election_ticks > heartbeat_ticks >= 1` does not hold, or the in-flight limits do not allow one message.
     """
 
     election_ticks: int = 10
@@ -65,13 +95,13 @@ class RaftConfig:
     def __post_init__(self) -> None:
         if self.heartbeat_ticks < 1 or self.election_ticks <= self.heartbeat_ticks:
             raise InputError(
-                f"a leader must be heard before patience ends: election_ticks={self.election_ticks} must be "
-                f"more than heartbeat_ticks={self.heartbeat_ticks}, and that 1 or more"
+                f"election_ticks={self.election_ticks}, heartbeat_ticks={self.heartbeat_ticks}: expected "
+                "election_ticks > heartbeat_ticks >= 1, so that a heartbeat arrives before the election timeout"
             )
         if self.max_inflight_messages < 1:
-            raise InputError(f"max_inflight_messages={self.max_inflight_messages}: a leader must be able to send one")
+            raise InputError(f"max_inflight_messages={self.max_inflight_messages}: expected at least 1")
         if self.max_inflight_bytes < self.max_message_bytes < NO_LIMIT:
             raise InputError(
-                f"max_inflight_bytes={self.max_inflight_bytes:,} is less than one message of "
+                f"max_inflight_bytes={self.max_inflight_bytes:,} is less than one message: expected at least "
                 f"max_message_bytes={self.max_message_bytes:,}"
             )

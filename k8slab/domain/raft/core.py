@@ -1,8 +1,7 @@
-"""Raft as a pure state machine: tick, step, propose in; ready out; advance when done.
+"""The Raft state machine of one member.
 
-After Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014), and
-Ongaro's thesis (2014); where they leave a choice, as etcd's Raft chooses. A member owns no
-socket, file or clock; its only dice, the election timeout, are a function of seed and name.
+The inputs are `tick`, `step` and `propose`. The output is `ready`, which `advance` acknowledges. The package
+docstring states the invariants and lists the references.
 """
 
 from __future__ import annotations
@@ -46,24 +45,57 @@ _LEAVE_JOINT: Final = MembershipChange(())
 
 
 class Raft:
-    """One member's view of elections and the log.
+    """The Raft state machine of one member: its role, term and log.
 
-    A member alone is its own majority and leads as soon as it stands for election; one
-    of several leads only with the votes of most of them.
+    It performs no I/O. After each input, the caller processes `ready` and then calls `advance`. A sole voter wins
+    as soon as it campaigns; in a larger cluster a candidate needs the votes of a majority.
 
-    members    : names of the first voters, or a Membership; none for a member that waits to be added
-    log        : what it has stored; given back by whoever stores it when the member starts again
-    hard_state : the term, vote and commit index that it has stored
+    Parameters
+    ----------
+    member_id : str
+        The ID of this member. Must not be empty.
+    members : iterable of str or Membership, default ()
+        The initial voters, or a full membership. Empty for a member that will be added to an existing cluster.
+    config : RaftConfig, optional
+        Protocol options. Defaults to `RaftConfig()`.
+    log : Log, optional
+        The log loaded from stable storage after a restart. Defaults to an empty log.
+    hard_state : HardState, optional
+        The term, vote and commit index loaded from stable storage. Defaults to term 0 with no vote.
 
-    >>> alone = Raft("a", ["a"])
-    >>> alone.propose("x")
+    Attributes
+    ----------
+    role : {"follower", "pre_candidate", "candidate", "leader"}
+        The current role.
+    term : int
+        The current term.
+    vote : str
+        The candidate that received this member's vote in the current term, or "".
+    leader : str
+        The leader of the current term, or "" if unknown.
+    transferee : str
+        The target of the leadership transfer in progress, or "".
+    log : Log
+        The entries and the commit and applied indices.
+    tracker : Tracker
+        The membership, the replication progress of each member and the votes received.
+
+    Raises
+    ------
+    InputError
+        If `member_id` is empty, or `members` contains a duplicate or an empty ID.
+
+    Examples
+    --------
+    >>> single = Raft("a", ["a"])
+    >>> single.propose("x")
     False
-    >>> alone.campaign()
-    >>> alone.advance(alone.ready())  # its vote is stored: it leads
-    >>> alone.propose("x")
+    >>> single.campaign()
+    >>> single.advance(single.ready())  # its own vote is durable, so it becomes leader
+    >>> single.propose("x")
     True
-    >>> alone.advance(alone.ready())
-    >>> alone.ready().committed
+    >>> single.advance(single.ready())
+    >>> single.ready().committed
     (Entry(index=1, term=1, data=None), Entry(index=2, term=1, data='x'))
     """
 
@@ -77,7 +109,7 @@ class Raft:
         hard_state: HardState | None = None,
     ) -> None:
         if not member_id:
-            raise InputError("a member needs a name")
+            raise InputError("member_id is empty: expected a non-empty string")
         self.member_id = member_id
         self.config = config if config is not None else RaftConfig()
         self.log = log if log is not None else self._empty_log()
@@ -112,10 +144,10 @@ class Raft:
         self.term, self.vote = state.term, state.vote
         self.log.commit_to(state.commit)
 
-    # -- in ------------------------------------------------------------------
+    # -- inputs --------------------------------------------------------------
 
     def tick(self) -> None:
-        """Let one unit of time pass: a leader sends heartbeats, the others may lose patience."""
+        """Advance the logical clock by one tick, which may trigger heartbeats or an election timeout."""
         self.election_elapsed += 1
         if self.role == "leader":
             self._tick_leader()
@@ -130,21 +162,28 @@ class Raft:
             if self.config.check_quorum:
                 self.check_quorum()
             if self.role == "leader":
-                self.transferee = NOBODY  # it did not take over in time
+                self.transferee = NOBODY  # Abort a leadership transfer that has timed out.
         if self.role == "leader" and self.heartbeat_elapsed >= self.config.heartbeat_ticks:
             self.heartbeat_elapsed = 0
             self.heartbeat()
 
     def step(self, message: Message) -> bool:
-        """Take a message from another member.
+        """Process a message from another member.
 
-        False if it was refused: a proposal that can't be appended or passed on, or an answer
-        of somebody who is no member. Whether an accepted proposal is committed is told by
-        ready() alone.
+        Parameters
+        ----------
+        message : Message
+            The received message.
+
+        Returns
+        -------
+        bool
+            False if the message was rejected: for example, a proposal that can be neither appended nor forwarded,
+            or a response from a non-member. Only `ready` reports whether an accepted proposal is committed.
         """
         kind = message.kind
         if kind in RESPONSES and message.source not in self.tracker.progress:
-            # Its own answers reach a member that was removed meanwhile too: they are void, not refused.
+            # A removed member still receives its self-addressed responses. Ignore them without rejecting.
             return message.source == self.member_id
         if message.term and not self._minds(message):
             return True
@@ -155,31 +194,60 @@ class Raft:
         return handler is None or handler(self, message) is not False
 
     def propose(self, *data: Any) -> bool:
-        """Propose entries: append and replicate them, or pass them on to the leader. False if neither is possible.
+        """Propose entries. A leader appends and replicates them; a follower forwards them to the leader.
 
-        True is no promise: the leader may lose its office first. Decided is what ready() says is committed.
+        Parameters
+        ----------
+        *data : object
+            The payload of each entry.
+
+        Returns
+        -------
+        bool
+            False if the proposal was dropped. True does not guarantee a commit, because the leader may be replaced
+            first. An entry is committed once it appears in `Ready.committed`.
+
+        Raises
+        ------
+        EntryTooLarge
+            If a payload exceeds `RaftConfig.max_entry_bytes`.
         """
         size, limit = self.config.payload_bytes, self.config.max_entry_bytes
         if limit < NO_LIMIT and any(size(one) > limit for one in data):
             largest = max(size(one) for one in data)
-            raise EntryTooLarge(f"cannot propose an entry of {largest:,} bytes: at most {limit:,} are allowed")
+            raise EntryTooLarge(f"cannot propose an entry of {largest:,} bytes: max_entry_bytes is {limit:,}")
         return self.step(Message("propose", self.member_id, entries=tuple(Entry(0, 0, one) for one in data)))
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:
-        """Propose a change of membership; a leader that can't make it now appends an empty entry instead."""
+        """Propose a membership change.
+
+        If the change is currently invalid, the leader appends an empty entry instead.
+
+        Parameters
+        ----------
+        changes : iterable of Change
+            The members to add, demote or remove. Empty to leave a joint configuration.
+        transition : {"auto", "implicit", "explicit"}, default "auto"
+            How joint consensus is used. See `MembershipChange`.
+
+        Returns
+        -------
+        bool
+            False if the proposal was dropped, as in `propose`.
+        """
         return self.propose(MembershipChange(tuple(changes), transition))
 
     def campaign(self) -> None:
-        """Stand for election now. A leader has nothing to win, a learner may not."""
+        """Start an election now. Has no effect on a leader or a learner."""
         election.stand(self, "pre_vote" if self.config.pre_vote else "vote")
 
     def heartbeat(self) -> None:
-        """A leader tells the others that it lives; anybody else does nothing."""
+        """Broadcast a heartbeat if this member is the leader."""
         if self.role == "leader":
             replication.broadcast_heartbeat(self, self.reads.last)
 
     def check_quorum(self) -> None:
-        """A leader that has not heard a majority since the last check steps down (thesis §6.2)."""
+        """Step down if this leader has not heard from a majority since the last check (thesis §6.2)."""
         if self.role != "leader":
             return
         if not self.tracker.quorum_active(self.member_id):
@@ -187,63 +255,137 @@ class Raft:
         self.tracker.forget_activity(self.member_id)
 
     def read(self, context: Any) -> bool:
-        """Ask for the index that a read must wait for; a ready() gives it, with `context`.
+        """Request the index that a linearizable read must wait for (ReadIndex, thesis §6.4).
 
-        False if no leader is known. A read may get lost with its leader: ask again.
+        The result appears in `Ready.reads`. A request can be lost when the leader changes, so callers must retry.
+
+        Parameters
+        ----------
+        context : object
+            An identifier of the request, returned with the index.
+
+        Returns
+        -------
+        bool
+            False if this member is a follower that knows no leader.
         """
         return self.step(Message("read_index", self.member_id, context=context))
 
     def transfer_leadership(self, target: MemberId) -> bool:
-        """Let `target` lead; a follower passes this on. False if no leader or no such member is known."""
+        """Request a leadership transfer. A follower forwards the request to the leader.
+
+        Parameters
+        ----------
+        target : str
+            The member that should become leader.
+
+        Returns
+        -------
+        bool
+            False if a follower knows no leader, or the leader does not know `target`.
+        """
         return self.step(Message("transfer_leader", target))
 
     def forget_leader(self) -> None:
-        """A follower trusts its leader no more, and may vote for another. Not with lease reads."""
+        """Clear a follower's leader, so that it can vote immediately. Has no effect with lease reads."""
         if self.role == "follower" and not self.config.lease_reads:
             self.leader = NOBODY
 
     def report_unreachable(self, member: MemberId) -> None:
-        """A message to `member` was lost: a leader sends one at a time until it answers."""
+        """Report a lost message. The leader then probes that member, one message at a time.
+
+        Parameters
+        ----------
+        member : str
+            The recipient of the lost message.
+        """
         progress = self.tracker.progress.get(member)
         if self.role == "leader" and progress is not None and progress.state == "replicate":
             progress.become_probe()
 
     def report_snapshot(self, member: MemberId, *, failed: bool) -> None:
-        """The snapshot sent to `member` has arrived or failed: a leader goes on from there."""
+        """Report the outcome of a snapshot transfer, so that the leader resumes replication.
+
+        Parameters
+        ----------
+        member : str
+            The recipient of the snapshot.
+        failed : bool
+            True if the snapshot was not delivered.
+        """
         progress = self.tracker.progress.get(member)
         if self.role != "leader" or progress is None or progress.state != "snapshot":
             return
         if failed:
             progress.pending_snapshot = 0
         progress.become_probe()
-        # It needs a moment to install it: wait for its next answer.
+        # The follower needs time to install the snapshot, so wait for its next response.
         progress.flow_paused = True
 
     def apply_change(self, change: MembershipChange) -> Membership:
-        """Make a committed change of membership, when its entry is applied; the membership then."""
+        """Apply a committed membership change. Call this when its entry is applied.
+
+        Parameters
+        ----------
+        change : MembershipChange
+            The data of the committed entry.
+
+        Returns
+        -------
+        Membership
+            The new membership.
+
+        Raises
+        ------
+        MembershipError
+            If the change is invalid in the current membership.
+        """
         membership, fresh = self.tracker.membership.after(change)
         self.tracker.change(membership, fresh, self.log.last_index)
         self._adopt(membership)
         return membership
 
     def offer_snapshot(self, snapshot: Snapshot) -> None:
-        """The state machine's newest snapshot, to be sent to followers that lag behind the log."""
+        """Register a snapshot for followers that need compacted entries.
+
+        Parameters
+        ----------
+        snapshot : Snapshot
+            The latest snapshot of the state machine.
+
+        Raises
+        ------
+        InputError
+            If the snapshot is ahead of the applied index.
+        """
         self.log.offer(snapshot)
 
     def compact(self, index: int) -> None:
-        """Forget entries up to `index`, for which an offered snapshot stands."""
+        """Discard a prefix of the log.
+
+        Parameters
+        ----------
+        index : int
+            The last entry to discard. A snapshot passed to `offer_snapshot` must cover it.
+
+        Raises
+        ------
+        InputError
+            If the entry is already compacted or no snapshot covers it.
+        """
         self.log.compact(index)
 
-    # -- out -----------------------------------------------------------------
+    # -- outputs -------------------------------------------------------------
 
     @property
     def hard_state(self) -> HardState:
+        """The current term, vote and commit index."""
         return HardState(self.term, self.vote, self.log.committed)
 
     @property
     def has_ready(self) -> bool:
-        """Whether ready() would say anything."""
-        # Asked twice an event: it makes no tuple and no list.
+        """Whether `ready` would return any work."""
+        # Called twice per event, so avoid allocating tuples or lists.
         log, kept = self.log, self._kept
         return bool(
             self.messages
@@ -258,17 +400,25 @@ class Raft:
         )
 
     def ready(self) -> Ready:
-        """Hand out what is to be done now; each thing once.
+        """Return the pending work. Each item is returned only once.
 
-        Must be followed by advance() before it is asked again, unless async_storage is set.
+        Returns
+        -------
+        Ready
+            The state to persist, the messages to send and the entries to apply.
+
+        Raises
+        ------
+        StateConflict
+            If the previous batch was not acknowledged with `advance` and `async_storage` is disabled.
         """
         if self._outstanding is not None:
-            raise StateConflict("ready() was asked again before advance() said that it was done")
+            raise StateConflict("the previous Ready is not acknowledged: call advance() before the next ready()")
         log, state, kept = self.log, self.hard_state, self._kept
         entries, snapshot = log.unstored, log.snapshot_to_store
         committed = log.to_apply(unstable=self._applies_unstable)
         replies, own = self._split_replies() if self.replies else ((), ())
-        # By position: a tenth of all the time of a commit goes by here.
+        # Positional arguments are faster, and this call takes a tenth of the time of a commit.
         ready = Ready(
             state if state != kept else None,
             bool(entries) or snapshot is not None or state.term != kept.term or state.vote != kept.vote,
@@ -285,7 +435,7 @@ class Raft:
         return ready
 
     def _split_replies(self) -> tuple[tuple[Message, ...], tuple[Message, ...]]:
-        """Replies for others, and those for oneself."""
+        """Return the responses for other members and the self-addressed responses."""
         me = self.member_id
         others = tuple([reply for reply in self.replies if reply.target != me])
         if len(others) == len(self.replies):
@@ -293,24 +443,42 @@ class Raft:
         return others, tuple([reply for reply in self.replies if reply.target == me])
 
     def advance(self, ready: Ready) -> None:
-        """All that ready() said has been done."""
+        """Acknowledge that a batch has been persisted and applied.
+
+        Parameters
+        ----------
+        ready : Ready
+            The batch returned by `ready`.
+        """
         self._outstanding = None
         self.stored(ready)
         self.applied(ready)
 
     def stored(self, ready: Ready) -> None:
-        """What ready() said to keep is durable, so this member's own votes and entries count."""
+        """Acknowledge that a batch is durable, so that this member's own vote and entries count.
+
+        Parameters
+        ----------
+        ready : Ready
+            The batch that was persisted.
+        """
         for message in ready.own:
             self.step(message)
         token = ready.token
-        # Said in an earlier term, it could mean entries that were replaced and came back since.
+        # A token from an earlier term may refer to entries that were since replaced and appended again (ABA).
         if token.index and token.term == self.term:
             self.log.stored_to(token.index, token.log_term)
         if token.snapshot:
             self.log.stored_snapshot(token.snapshot)
 
     def applied(self, ready: Ready) -> None:
-        """What ready() said is committed has been applied."""
+        """Acknowledge that the committed entries of a batch have been applied.
+
+        Parameters
+        ----------
+        ready : Ready
+            The batch that was applied.
+        """
         if not ready.committed:
             return
         self.log.applied_entries(ready.committed)
@@ -324,7 +492,7 @@ class Raft:
 
     @property
     def _applies_unstable(self) -> bool:
-        # In one ready() the driver stores before it applies, so a committed entry need not be stored yet.
+        # A synchronous driver persists a batch before applying it, so a committed entry may still be unstable.
         return not self.config.async_storage
 
     def _token(self, snapshot: Snapshot | None) -> StoreToken:
@@ -351,26 +519,37 @@ class Raft:
     # -- roles (Raft §5.1, §5.2) -----------------------------------------------
 
     def become_follower(self, term: int, leader: MemberId) -> None:
+        """Become a follower and reset the timers.
+
+        Parameters
+        ----------
+        term : int
+            The term to adopt. The vote is cleared if it differs from the current term.
+        leader : str
+            The leader of that term, or "" if unknown.
+        """
         self._reset(term)
         self.tracker.votes.clear()
         self.role = "follower"
         self.leader = leader
 
     def become_pre_candidate(self) -> None:
-        """Ask for votes without a new term: neither term nor vote changes (thesis §9.6)."""
-        assert self.role != "leader", f"leader {self.member_id} of term {self.term} can't be a candidate"
+        """Become a pre-candidate, without changing the term or the vote (thesis §9.6)."""
+        assert self.role != "leader", f"leader {self.member_id} of term {self.term} cannot become a candidate"
         self.role = "pre_candidate"
         self.leader = NOBODY
         self.tracker.votes.clear()
 
     def become_candidate(self) -> None:
-        assert self.role != "leader", f"leader {self.member_id} of term {self.term} can't be a candidate"
+        """Become a candidate: increment the term and vote for this member."""
+        assert self.role != "leader", f"leader {self.member_id} of term {self.term} cannot become a candidate"
         self._reset(self.term + 1)
         self.tracker.votes.clear()
         self.role = "candidate"
         self.vote = self.member_id
 
     def become_leader(self) -> None:
+        """Become the leader of the current term, and append the no-op entry if configured."""
         assert self.role != "follower", f"follower {self.member_id} of term {self.term} was not elected"
         self._reset(self.term)
         self.role = "leader"
@@ -378,7 +557,7 @@ class Raft:
         own = self.tracker.progress[self.member_id]
         own.become_replicate()
         own.recent_active = True
-        # A change in the log may not be applied yet: wait for all of it before another (Raft §6).
+        # The log may hold an unapplied membership change. Allow no other until the whole log is applied (Raft §6).
         self.pending_change_index = self.log.last_index
         if self.config.election_entry:
             replication.append_own(self, (Entry(0, 0),))
@@ -399,7 +578,7 @@ class Raft:
     # -- terms (Raft §5.1) -------------------------------------------------------
 
     def _minds(self, message: Message) -> bool:
-        """Compare terms first; whether the message is worth a look then."""
+        """Handle a difference in terms, and return whether the message needs further processing."""
         if message.term > self.term:
             return self._meet_newer_term(message)
         if message.term < self.term:
@@ -411,7 +590,7 @@ class Raft:
         kind = message.kind
         if kind in ("vote", "pre_vote") and election.ignores_candidate(self, message):
             return False
-        # A pre-vote asks about a term that may never come; its granted answer repeats that term.
+        # A pre-vote request, and a response that grants it, carry a future term that must not be adopted.
         if kind == "pre_vote" or (kind == "pre_vote_resp" and not message.reject):
             return True
         leads = kind in ("append", "heartbeat", "snapshot")
@@ -419,10 +598,10 @@ class Raft:
         return True
 
     def _answer_older_term(self, message: Message) -> None:
-        """Mostly silence. But a leader of old must learn the new term from somebody.
+        """Ignore a message from a stale term, unless the sender needs to learn the current term.
 
-        With pre-vote or check_quorum a member that was cut off has a term of its own and can't make
-        itself heard by candidacy; its answer to the leader's message frees it (thesis §9.6).
+        With PreVote or CheckQuorum, a member that reached a higher term while partitioned cannot spread that term by
+        campaigning. Its response to the stale leader forces an election, which lets it rejoin (thesis §9.6).
         """
         config = self.config
         speaks = config.check_quorum or config.pre_vote or config.answer_older_terms
@@ -437,21 +616,27 @@ class Raft:
 
     @property
     def is_promotable(self) -> bool:
-        """Whether this member may lead: it is a voter, and its log is whole."""
+        """Whether this member can become leader: it is a voter with no snapshot waiting to be stored."""
         progress = self.tracker.progress.get(self.member_id)
         return progress is not None and not progress.is_learner and self.log.received is None
 
     @property
     def peers(self) -> tuple[MemberId, ...]:
-        """The other members, by name."""
+        """The IDs of the other members, sorted."""
         return tuple(member for member in self.tracker.progress if member != self.member_id)
 
     def reply(self, message: Message) -> None:
-        """Send what claims that something is kept, once it is."""
+        """Queue a response that may be sent only after the pending state is durable.
+
+        Parameters
+        ----------
+        message : Message
+            The response. It appears in `Ready.replies`, unless it is addressed to this member.
+        """
         self.replies.append(message)
 
     def _adopt(self, membership: Membership) -> None:
-        """Act on a membership that has just come into force."""
+        """Update a leader's state after a membership change takes effect."""
         if self.role != "leader":
             return
         own = self.tracker.progress.get(self.member_id)
@@ -460,7 +645,7 @@ class Raft:
                 self.become_follower(self.term, NOBODY)
             return
         if replication.maybe_commit(self):
-            # A smaller majority may have what the larger had not.
+            # The new quorum may be smaller, which can commit more entries.
             replication.broadcast_append(self)
         else:
             for member in self.peers:

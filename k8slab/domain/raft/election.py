@@ -1,4 +1,4 @@
-"""Elections: standing, voting, counting (Raft §5.2, §5.4.1), with pre-vote (thesis §9.6) and transfer (§3.10)."""
+"""Leader election (Raft §5.2, §5.4.1), with PreVote (thesis §9.6) and leadership transfer (thesis §3.10)."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ Campaign = Literal["pre_vote", "vote", "transfer"]
 
 
 def stand(raft: Raft, campaign: Campaign) -> None:
-    """Stand for election, unless leading already, not eligible, or behind with changes of membership."""
+    """Start an election, unless the member is leader, is not promotable or has an unapplied membership change."""
     if raft.role == "leader" or not raft.is_promotable or raft.log.has_unapplied_change:
         return
     ask_for_votes(raft, campaign)
 
 
 def ask_for_votes(raft: Raft, campaign: Campaign) -> None:
-    """Become a candidate, or with `pre_vote` ask first whether it would be elected; vote for itself."""
+    """Become a candidate or pre-candidate, vote for this member and request the other votes."""
     kind: VoteKind = "pre_vote" if campaign == "pre_vote" else "vote"
     if kind == "pre_vote":
         raft.become_pre_candidate()
@@ -33,14 +33,14 @@ def ask_for_votes(raft: Raft, campaign: Campaign) -> None:
     log, me = raft.log, raft.member_id
     for voter in sorted(raft.tracker.membership.all_voters):
         if voter == me:
-            # The own vote counts as the others' do: once it is durable.
+            # The candidate's own vote counts only once it is durable, like any other vote.
             raft.reply(Message(RESPONSE_OF[kind], me, me, term))
         else:
             raft.messages.append(Message(kind, me, voter, term, log.last_index, log.last_term, context=context))
 
 
 def ignores_candidate(raft: Raft, message: Message) -> bool:
-    """Whether a leader was heard so recently that a candidate can only disturb (thesis §4.2.3)."""
+    """Return whether a vote request is ignored because the leader was heard recently (thesis §4.2.3)."""
     config = raft.config
     return (
         config.check_quorum
@@ -52,16 +52,16 @@ def ignores_candidate(raft: Raft, message: Message) -> bool:
 
 
 def answer_vote(raft: Raft, message: Message) -> None:
-    """Vote for a candidate whose log holds no less than the own: one candidate a term.
+    """Grant the vote to at most one candidate per term, and only if its log is at least as up to date.
 
-    A pre-vote promises nothing, so it binds nobody. Learners vote too when asked: the candidate
-    may know of a promotion that they have yet to learn of.
+    A pre-vote is not recorded and is not binding. Learners also vote, because the candidate may know of a
+    promotion that they have not applied yet.
     """
     kind: VoteKind = "pre_vote" if message.kind == "pre_vote" else "vote"
     free = raft.vote == NOBODY and raft.leader == NOBODY
     may = raft.vote == message.source or free or (kind == "pre_vote" and message.term > raft.term)
     if may and raft.log.is_up_to_date(message.index, message.log_term):
-        # With the term that was asked for: a pre-vote's is not (yet) the own.
+        # Respond with the term of the request, which for a pre-vote is ahead of the local term.
         raft.reply(Message(RESPONSE_OF[kind], raft.member_id, message.source, message.term))
         if kind == "vote":
             raft.election_elapsed = 0
@@ -71,7 +71,7 @@ def answer_vote(raft: Raft, message: Message) -> None:
 
 
 def count_vote(raft: Raft, message: Message) -> None:
-    """Count an answer; a majority for it makes a leader, or of a pre-candidate a candidate."""
+    """Count a vote. With a majority, a candidate becomes leader and a pre-candidate becomes candidate."""
     asked: VoteKind = "pre_vote" if raft.role == "pre_candidate" else "vote"
     if message.kind != RESPONSE_OF[asked]:
         return

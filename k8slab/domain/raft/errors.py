@@ -1,13 +1,15 @@
-"""Raft's errors: what a caller asked in vain, and what must stop a member.
+"""Raft errors: invalid requests, and conditions that stop a member.
 
 InputError
-├── MembershipError    a change of membership that its present state forbids
-├── EntryTooLarge      a proposal larger than the configuration allows
-└── ForeignMessage     a message of another cluster, for another member, or of one that is none
+├── MembershipError    a membership change is invalid in the current membership
+├── EntryTooLarge      a proposal exceeds the configured limit
+└── ForeignMessage     a message has the wrong cluster or recipient, or comes from a non-member
 StateConflict
-├── LogConflict        the log would contradict what is committed: this member must stop
-├── StoreLies          a store holds what no member can have left there: this one can't start
-└── MemberStopped      this member has stopped, since going on could answer wrongly
+├── LogConflict        an operation contradicts committed entries, so the member must stop
+├── StoreLies          the stored state is inconsistent, so the member cannot start
+├── MemberStopped      the member has stopped to preserve safety
+└── NotLeader          the operation requires the leader
+    └── NotCommitted   a proposal was not committed in time
 """
 
 from __future__ import annotations
@@ -20,7 +22,15 @@ Reason = Literal["already_joint", "bad_input", "empty_voters", "in_joint", "no_v
 
 
 class MembershipError(InputError):
-    """A change of membership that can't be made; `reason` is a word for programs."""
+    """A membership change is invalid.
+
+    Parameters
+    ----------
+    reason : str
+        A machine-readable code, such as "not_joint". Also available as an attribute.
+    message : str
+        The error message.
+    """
 
     def __init__(self, reason: Reason, message: str) -> None:
         super().__init__(message)
@@ -28,28 +38,28 @@ class MembershipError(InputError):
 
 
 class EntryTooLarge(InputError):
-    """A proposal that is larger than an entry may be."""
+    """A proposal exceeds `RaftConfig.max_entry_bytes`."""
 
 
 class ForeignMessage(InputError):
-    """A message that this member must not act on; it goes on without it."""
+    """A message has the wrong cluster or recipient, or comes from a non-member. The member keeps running."""
 
 
 class StoreLies(StateConflict):
-    """A store holds what no member can have left there; starting from it could answer wrongly."""
+    """The stored state is inconsistent. Starting a member from it could violate safety."""
 
 
 class MemberStopped(StateConflict):
-    """This member has stopped; nothing it is asked will be answered."""
+    """The member has stopped and serves no further requests."""
 
 
 class LogConflict(StateConflict):
-    """A message or a store contradicts entries that are committed; going on could answer wrongly."""
+    """A message or a store contradicts committed entries. Continuing could violate safety."""
 
 
 class NotLeader(StateConflict):
-    """Only the leader of a cluster decides; the message says who that is, if it is known."""
+    """The operation requires the leader. The message names the leader if it is known."""
 
 
 class NotCommitted(NotLeader):
-    """A majority could not be reached in time: what was asked may yet take effect, or never. Look, then ask again."""
+    """A proposal did not reach a majority in time. It may still commit, so check the state before retrying."""

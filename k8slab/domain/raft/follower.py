@@ -1,4 +1,4 @@
-"""What a follower does with what it is told, and what a candidate does when there is a leader after all."""
+"""Message handlers of followers and candidates."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from k8slab.domain.raft.messages import NOBODY, Message, ReadState, Snapshot
 if TYPE_CHECKING:
     from k8slab.domain.raft.core import Raft
 
-# False says that the message was refused, None that it was dealt with.
+# A handler returns False if it rejects the message.
 Handler = Callable[["Raft", Message], bool | None]
 
 
 def accept_append(raft: Raft, message: Message) -> None:
-    """Take entries if the logs agree in front of them; otherwise say where they may (Raft §5.3)."""
+    """Append entries if the preceding entry matches. Otherwise reject them with a hint (Raft §5.3)."""
     log, me = raft.log, raft.member_id
     if message.index < log.committed:
         raft.reply(Message("append_resp", me, message.source, raft.term, log.committed))
@@ -30,7 +30,7 @@ def accept_append(raft: Raft, message: Message) -> None:
     if raft.config.fast_backtracking:
         hint, hint_term = log.find_conflict_by_term(hint, message.log_term)
     elif hint == message.index:
-        hint -= 1  # that entry is the one that differs
+        hint -= 1  # The entry at this index is known to conflict.
     raft.reply(Message("append_resp", me, message.source, raft.term, message.index, hint_term, reject=True, hint=hint))
 
 
@@ -40,7 +40,7 @@ def accept_heartbeat(raft: Raft, message: Message) -> None:
 
 
 def accept_snapshot(raft: Raft, message: Message) -> None:
-    """Let a snapshot stand for the log if it is ahead of it (Raft §7)."""
+    """Install a snapshot if it is ahead of the log (Raft §7)."""
     snapshot = message.snapshot
     restored = snapshot is not None and restore(raft, snapshot)
     index = raft.log.last_index if restored else raft.log.committed
@@ -48,18 +48,18 @@ def accept_snapshot(raft: Raft, message: Message) -> None:
 
 
 def restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replace log and membership by a snapshot; False if it brings nothing or this member has no part in it."""
+    """Replace the log and membership with a snapshot. Return False if it is redundant or omits this member."""
     log = raft.log
     if snapshot.index <= log.committed:
         return False
     if raft.role != "follower":
-        # No message leads here. Were it so, two would lead in this term: better none.
+        # Defensive: no message reaches this branch. Move to a new term instead of risking two leaders in this one.
         raft.become_follower(raft.term + 1, NOBODY)
         return False
     if raft.member_id not in snapshot.membership.members:
         return False
     if log.matches(snapshot.index, snapshot.term):
-        # The entries are here: knowing that they are committed is cheaper.
+        # The log already has these entries, so advancing the commit index is enough.
         log.commit_to(snapshot.index)
         return False
     log.restore(snapshot)
@@ -68,7 +68,7 @@ def restore(raft: Raft, snapshot: Snapshot) -> bool:
 
 
 def _from_leader(accept: Callable[[Raft, Message], None]) -> Handler:
-    """Whoever sends this leads in this term: follow it."""
+    """Wrap a handler so that the member first recognizes the sender as the leader of this term."""
 
     def handle(raft: Raft, message: Message) -> None:
         if raft.role != "follower":
@@ -94,12 +94,12 @@ def _forward(raft: Raft, message: Message) -> bool | None:
 
 
 def _forward_transfer(raft: Raft, message: Message) -> bool | None:
-    # Proposals and reads may wait for any leader; whose office is to be handed over is this term's.
+    # Proposals and reads are valid for any leader, but a transfer applies only to the leader of this term.
     return _forward(raft, message._replace(term=raft.term))
 
 
 def _take_over(raft: Raft, message: Message) -> None:
-    """The leader hands over: stand without asking first, and over the others' stickiness (thesis §3.10)."""
+    """Campaign for a leadership transfer, bypassing PreVote and leader stickiness (thesis §3.10)."""
     election.stand(raft, "transfer")
 
 

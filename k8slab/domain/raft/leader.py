@@ -1,4 +1,4 @@
-"""What a leader does: proposals, answers of followers, reads, handing over."""
+"""Message handlers of the leader: proposals, follower responses, reads and leadership transfer."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def take_proposal(raft: Raft, message: Message) -> bool:
-    """Append what was proposed and send it; False where that can't be."""
+    """Append and replicate a proposal. Return False if it is dropped."""
     if raft.member_id not in raft.tracker.progress or raft.transferee != NOBODY:
         return False
     if not append_own(raft, tuple(_admitted(raft, message.entries))):
@@ -37,7 +37,7 @@ def take_proposal(raft: Raft, message: Message) -> bool:
 
 
 def _admitted(raft: Raft, entries: tuple[Entry, ...]) -> list[Entry]:
-    """The entries, a change of membership that can't be made now replaced by an empty one."""
+    """Return the entries, with each invalid membership change replaced by an empty entry."""
     admitted = []
     for index, entry in enumerate(entries, raft.log.last_index + 1):
         if isinstance(entry.data, MembershipChange):
@@ -50,7 +50,7 @@ def _admitted(raft: Raft, entries: tuple[Entry, ...]) -> list[Entry]:
 
 
 def _may_change(raft: Raft, change: MembershipChange) -> bool:
-    """One change at a time; out of a joint membership only by leaving it, which nothing else may."""
+    """Return whether a change is allowed: none is pending, and it is empty if and only if the state is joint."""
     membership, pending = raft.tracker.membership, raft.pending_change_index > raft.log.applied
     leaves = not change.changes
     if pending or leaves != membership.is_joint:
@@ -58,11 +58,11 @@ def _may_change(raft: Raft, change: MembershipChange) -> bool:
     try:
         membership.after(change)
     except MembershipError:
-        return False  # once committed, it would stop every member
+        return False  # If committed, this change would stop every member.
     return True
 
 
-# -- answers of followers (Raft §5.3) --------------------------------------------
+# -- follower responses (Raft §5.3) ----------------------------------------------
 
 
 def note_append_response(raft: Raft, message: Message) -> None:
@@ -77,7 +77,7 @@ def note_append_response(raft: Raft, message: Message) -> None:
 def _retry_earlier(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.hint
     if message.log_term > 0:
-        # Nothing of a later term than the follower has at its hint can agree with it.
+        # Entries with a later term than the follower's entry at the hint cannot match, so skip them.
         hint, _ = raft.log.find_conflict_by_term(hint, message.log_term)
     if progress.maybe_decrease(message.index, hint):
         if progress.state == "replicate":
@@ -86,7 +86,7 @@ def _retry_earlier(raft: Raft, message: Message, progress: Progress) -> None:
 
 
 def _note_match(raft: Raft, message: Message, progress: Progress) -> None:
-    # A probe that found the logs to meet where they were known to is an answer too.
+    # A probe that only confirms the known match index still ends the probe state.
     met = progress.match == message.index and progress.state == "probe"
     if not progress.maybe_update(message.index) and not met:
         return
@@ -98,7 +98,7 @@ def _note_match(raft: Raft, message: Message, progress: Progress) -> None:
     elif member != me and progress.can_learn_commit(raft.log.committed):
         send_append(raft, member)
     if member != me:
-        # The answer may have made room for several messages.
+        # The response may have freed several slots of the in-flight window.
         while send_append(raft, member, even_empty=False):
             pass
     if member == raft.transferee and progress.match == raft.log.last_index:
@@ -106,13 +106,13 @@ def _note_match(raft: Raft, message: Message, progress: Progress) -> None:
 
 
 def _follow_on(raft: Raft, index: int, progress: Progress) -> None:
-    """Let an answer change how a follower is fed."""
+    """Update a follower's progress state after it acknowledges `index`."""
     if progress.state == "replicate":
         progress.inflights.free_up_to(index)
     elif progress.state == "probe":
         progress.become_replicate()
     elif progress.match + 1 > raft.log.base_index:
-        # It has what the log continues, whether by this snapshot or another.
+        # The follower can continue from the log, whichever snapshot it installed.
         progress.become_probe()
         progress.become_replicate()
 
@@ -132,18 +132,18 @@ def note_heartbeat_response(raft: Raft, message: Message) -> None:
 
 
 def take_read(raft: Raft, message: Message) -> None:
-    """Find out up to where the state machine must have come for this read to be linearizable."""
+    """Determine the index that the state machine must reach for the read to be linearizable."""
     if raft.tracker.is_singleton:
         answer_read(raft, message, raft.log.committed)
     elif raft.log.term(raft.log.committed) != raft.term:
-        # Until it has committed in its own term, a leader doesn't know what is committed.
+        # A leader does not know the latest commit index until it commits an entry in its own term.
         raft.early_reads.append(message)
     else:
         _confirm_lead(raft, message)
 
 
 def release_early_reads(raft: Raft) -> None:
-    """Go on with reads that came before the first commit of this term."""
+    """Resume the reads that arrived before the first commit of this term."""
     if raft.early_reads and raft.log.term(raft.log.committed) == raft.term:
         waiting, raft.early_reads = raft.early_reads, []
         for message in waiting:
@@ -158,7 +158,7 @@ def _confirm_lead(raft: Raft, message: Message) -> None:
     raft.reads.acknowledge(raft.member_id, number)
     broadcast_heartbeat(raft, number)
     if raft.tracker.membership.members == {raft.member_id}:
-        # Both halves of a joint membership, it is a majority by itself: nobody's answer would come.
+        # The only member of a joint configuration is a quorum by itself, and no response will arrive.
         _answer_confirmed(raft)
 
 
@@ -168,7 +168,7 @@ def _answer_confirmed(raft: Raft) -> None:
 
 
 def answer_read(raft: Raft, request: Message, index: int) -> None:
-    """Give a read's index to whoever asked: this member's driver, or another member."""
+    """Return a read index to the requester: the local driver or another member."""
     if request.source in (NOBODY, raft.member_id):
         raft.read_states.append(ReadState(index, request.context))
     else:
@@ -177,11 +177,11 @@ def answer_read(raft: Raft, request: Message, index: int) -> None:
         )
 
 
-# -- handing over (thesis §3.10) -------------------------------------------------
+# -- leadership transfer (thesis §3.10) ------------------------------------------
 
 
 def transfer(raft: Raft, message: Message) -> bool | None:
-    """Let another member lead: bring its log up to date, then tell it to stand at once."""
+    """Start a leadership transfer: bring the target's log up to date, then send it TimeoutNow."""
     target = message.source
     progress = raft.tracker.progress.get(target)
     if progress is None:
@@ -191,7 +191,7 @@ def transfer(raft: Raft, message: Message) -> bool | None:
     raft.transferee = NOBODY
     if target == raft.member_id:
         return None
-    # It must succeed within an election timeout, or this leader goes on.
+    # The transfer is aborted unless it completes within one election timeout.
     raft.election_elapsed = 0
     raft.transferee = target
     if progress.match == raft.log.last_index:

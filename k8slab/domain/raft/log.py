@@ -1,11 +1,12 @@
-"""The log of one member: what is stored, committed, applied, and what is still on its way (Raft §5.3, §7).
+"""The log of one member, with its stable, committed and applied indices (Raft §5.3, §7).
 
-Indices count from 1. Entries up to `base_index` are gone: a snapshot stands for them.
+Indices start at 1. Entries up to `base_index` are compacted and covered by a snapshot.
 
     base_index < ... applied <= applying <= committed <= last_index
                  ... stable <= storing <= last_index
 
-`storing` and `applying` have been handed out by a ready() and are not yet acknowledged.
+Entries up to `storing` and `applying` were returned in a `Ready`. Those up to `stable` and `applied` are also
+acknowledged.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ PayloadSize = Callable[[Any], int]
 
 
 def payload_size(data: Any) -> int:
-    """Bytes of an entry's data: text and bytes by their length, a change of membership about 6 a member.
+    """Return the size of an entry's data, in bytes.
 
-    Of other data the size is unknown and 0: whoever limits bytes passes a function of their own.
+    Strings and bytes count their encoded length, and a membership change about 6 bytes per member. Other types
+    count as 0, so byte limits on them need a custom `RaftConfig.payload_bytes`.
     """
     if isinstance(data, bytes):
         return len(data)
@@ -37,11 +39,11 @@ def payload_size(data: Any) -> int:
 
 
 def entry_size(entry: Entry, payload_bytes: PayloadSize = payload_size) -> int:
-    """Bytes of an entry on the wire: its data, and index, term and lengths as varints."""
+    """Return the encoded size of an entry in bytes: the payload, plus index, term and lengths as varints."""
     payload = payload_bytes(entry.data)
     size = 2 + _varint(entry.index) + _varint(entry.term)
     if isinstance(entry.data, MembershipChange):
-        size += 2  # its kind, which is left out of every other entry
+        size += 2  # The entry type, which normal entries omit.
     return size + (1 + _varint(payload) + payload if payload else 0)
 
 
@@ -53,7 +55,7 @@ def payload_sizes(entries: Iterable[Entry], payload_bytes: PayloadSize = payload
 
 
 def within(entries: Sequence[Entry], max_bytes: int, size: Callable[[Entry], int]) -> Sequence[Entry]:
-    """The first entries that fit in `max_bytes` together, and one at least."""
+    """Return the longest prefix of `entries` that fits in `max_bytes`, but at least one entry."""
     if max_bytes >= NO_LIMIT:
         return entries
     total = 0
@@ -69,11 +71,11 @@ def _varint(number: int) -> int:
 
 
 class Log:
-    """The log as a value that grows at its end and is cut at both.
+    """An in-memory Raft log that supports appending, truncation and compaction.
 
-    max_applying_bytes : at most about so much is handed out to be applied and not acknowledged
-    received           : a snapshot that came from the leader and is not stored yet
-    snapshot           : the newest snapshot of the own state machine, for followers that lag behind
+    max_applying_bytes : soft limit on entries that were returned for applying and are not yet acknowledged
+    received           : a snapshot from the leader that is not yet durable
+    snapshot           : the latest local snapshot, for followers that need compacted entries
 
     >>> log = Log()
     >>> log.append([Entry(1, 1, "x"), Entry(2, 1, "y")])
@@ -101,7 +103,7 @@ class Log:
 
     @classmethod
     def starting_at(cls, snapshot: Snapshot, **limits: Any) -> Log:
-        """A log whose entries up to a snapshot are gone, committed and applied."""
+        """Create a log that is compacted, committed and applied up to a snapshot."""
         log = cls(**limits)
         log.base_index, log.base_term = snapshot.index, snapshot.term
         log.stable = log.storing = log.committed = log.applying = log.applied = snapshot.index
@@ -119,7 +121,7 @@ class Log:
         return self.entries[-1].term if self.entries else self.base_term
 
     def term(self, index: int) -> int | None:
-        """The term of an entry, None where it is not known: compacted or not there yet."""
+        """Return the term of an entry, or None if it is compacted or beyond the end of the log."""
         offset = index - self.base_index
         if offset <= 0:
             return self.base_term if offset == 0 else None
@@ -129,28 +131,28 @@ class Log:
         return self.term(index) == term
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Whether a log that ends with (index, term) holds no less than this one (Raft §5.4.1)."""
+        """Return whether a log that ends at (index, term) is at least as up to date (Raft §5.4.1)."""
         return (term, index) >= (self.last_term, self.last_index)
 
     def slice(self, first: int, last: int, max_bytes: int = NO_LIMIT) -> tuple[Entry, ...]:
-        """Entries first..last, cut behind max_bytes, but one at least."""
+        """Return the entries `first` to `last` inclusive, limited to `max_bytes` but to at least one entry."""
         entries = self.entries[first - 1 - self.base_index : last - self.base_index]
         if max_bytes >= NO_LIMIT:
             return tuple(entries)
         return tuple(within(entries, max_bytes, self._wire_size))
 
     def find_conflict(self, entries: Iterable[Entry]) -> int:
-        """The index of the first entry that differs from what is here or is new, 0 for none."""
+        """Return the index of the first entry that is new or conflicts with the log, or 0."""
         for entry in entries:
             if not self.matches(entry.index, entry.term):
                 return entry.index
         return 0
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
-        """The last entry up to `index` whose term is `term` at most: where two logs may meet at best.
+        """Return the index and term of the last entry up to `index` with a term of at most `term`.
 
-        Skips a whole term at a time when logs are compared (Raft §5.3, the optimization at its
-        end). An index whose term is not known is returned as it is, with term 0.
+        This is the last position at which two logs can match. It lets the leader skip a whole term per rejection (the
+        optimization at the end of Raft §5.3). An index with an unknown term is returned unchanged, with term 0.
         """
         while index > 0:
             own = self.term(index)
@@ -161,17 +163,17 @@ class Log:
             index -= 1
         return 0, 0
 
-    # -- growing ---------------------------------------------------------------
+    # -- appending and committing ----------------------------------------------
 
     def append(self, entries: Sequence[Entry]) -> int:
-        """Put entries in, cutting what is behind the first one; the last index then."""
+        """Truncate the log at the index of the first entry, append the entries and return the last index."""
         if not entries:
             return self.last_index
         after = entries[0].index - 1
         if after < self.committed:
-            raise LogConflict(f"entry {after + 1} would be replaced, but all up to {self.committed} are committed")
+            raise LogConflict(f"cannot replace entry {after + 1}: entries up to {self.committed} are committed")
         if after > self.last_index:
-            raise LogConflict(f"entry {after + 1} would leave a gap behind {self.last_index}, the last one here")
+            raise LogConflict(f"entry {after + 1} would leave a gap after the last index, {self.last_index}")
         if after < self.last_index:
             del self.entries[after - self.base_index :]
             self.stable = min(self.stable, after)
@@ -180,9 +182,9 @@ class Log:
         return self.last_index
 
     def maybe_append(self, index: int, term: int, entries: Sequence[Entry], commit: int) -> int | None:
-        """Take a leader's entries behind (index, term); the last one's index, None if the logs differ there.
+        """Append a leader's entries after (index, term). Return their last index, or None on a mismatch.
 
-        Entries that are here already are kept, with what follows: a late message cuts nothing.
+        Matching entries and their successors are kept, so a delayed message never truncates the log.
         """
         if not self.matches(index, term):
             return None
@@ -194,24 +196,24 @@ class Log:
         return last_new
 
     def commit_to(self, index: int) -> None:
-        """Everything up to `index` is committed; what is committed stays so."""
+        """Advance the commit index to `index`. It never decreases."""
         if index <= self.committed:
             return
         if index > self.last_index:
             raise LogConflict(
-                f"entry {index} is committed elsewhere, but the log ends with {self.last_index}: entries were lost"
+                f"commit index {index} is beyond the last index, {self.last_index}: entries were lost"
             )
         self.committed = index
 
     def maybe_commit(self, index: int, term: int) -> bool:
-        """Commit up to `index` if its entry is of `term`; whether that moved anything (Raft §5.4.2)."""
+        """Commit up to `index` if its entry has `term`. Return whether the index advanced (Raft §5.4.2)."""
         if index <= self.committed or not self.matches(index, term):
             return False
         self.commit_to(index)
         return True
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Let a snapshot from the leader stand for everything."""
+        """Replace the whole log with a snapshot from the leader."""
         self.base_index, self.base_term = snapshot.index, snapshot.term
         self.entries = []
         self.stable = self.storing = self.committed = snapshot.index
@@ -222,7 +224,7 @@ class Log:
 
     @property
     def unstored(self) -> tuple[Entry, ...]:
-        """Entries that no ready() has handed out yet."""
+        """The entries that no `Ready` has returned yet."""
         first = self.storing - self.base_index
         return tuple(self.entries[first:]) if first < len(self.entries) else ()
 
@@ -231,18 +233,18 @@ class Log:
         return None if self._received_in_progress else self.received
 
     def start_storing(self) -> None:
-        """What was to be stored has been handed out."""
+        """Mark the unstable entries and snapshot as being persisted."""
         self.storing = self.last_index
         self._received_in_progress = self.received is not None
 
     def stored_to(self, index: int, term: int) -> None:
-        """The log is durable up to (index, term); ignored if those entries have been replaced since."""
+        """Mark the log as durable up to (index, term), unless that entry has since been replaced."""
         if index > self.stable and self.matches(index, term):
             self.stable = index
             self.storing = max(self.storing, index)
 
     def stored_snapshot(self, index: int) -> None:
-        """The snapshot that ends with `index` is durable, and installed."""
+        """Mark the snapshot at `index` as durable and applied."""
         if self.received is not None and self.received.index == index:
             self.snapshot = self.received
             self.received = None
@@ -252,12 +254,12 @@ class Log:
     # -- applying --------------------------------------------------------------
 
     def may_apply(self, *, unstable: bool) -> bool:
-        """Whether there are committed entries to hand out; without `unstable` durable ones."""
+        """Return whether committed entries await applying. Unless `unstable`, only durable entries count."""
         last = self.committed if unstable else min(self.committed, self.stable)
         return self.applying < last and not self._applying_paused and self.received is None
 
     def to_apply(self, *, unstable: bool) -> tuple[Entry, ...]:
-        """Committed entries that were not handed out yet; without `unstable` only durable ones."""
+        """Return the next committed entries to apply. Unless `unstable`, return only durable entries."""
         if not self.may_apply(unstable=unstable):
             return ()
         last = self.committed if unstable else min(self.committed, self.stable)
@@ -265,7 +267,7 @@ class Log:
         return self.slice(self.applying + 1, last, NO_LIMIT if self._max_applying_bytes >= NO_LIMIT else room)
 
     def start_applying(self, entries: Sequence[Entry], *, unstable: bool) -> None:
-        """These entries have been handed out to be applied."""
+        """Mark the entries as being applied."""
         self.applying = entries[-1].index
         if self._max_applying_bytes < NO_LIMIT:
             last = self.committed if unstable else min(self.committed, self.stable)
@@ -273,41 +275,41 @@ class Log:
             self._applying_paused = self._applying_bytes >= self._max_applying_bytes or self.applying < last
 
     def applied_to(self, index: int, size_bytes: int) -> None:
-        """Everything up to `index` has been applied; `size_bytes` of it were handed out."""
+        """Advance the applied index, and release `size_bytes` of the `max_applying_bytes` budget."""
         if index > self.committed or index < self.applied:
-            raise LogConflict(f"entry {index} was applied, but {self.applied} were and {self.committed} are committed")
+            raise LogConflict(f"applied index {index} is out of range: expected {self.applied} to {self.committed}")
         self.applied = index
         self.applying = max(self.applying, index)
         self._applying_bytes = max(0, self._applying_bytes - size_bytes)
         self._applying_paused = self._applying_bytes >= self._max_applying_bytes
 
     def applied_entries(self, entries: Sequence[Entry]) -> None:
-        """These entries, handed out before, have been applied."""
+        """Mark entries from `to_apply` as applied."""
         bounded = self._max_applying_bytes < NO_LIMIT
         self.applied_to(max(entries[-1].index, self.applied), self._wire_sizes(entries) if bounded else 0)
 
     @property
     def has_unapplied_change(self) -> bool:
-        """Whether a committed change of membership waits to be applied."""
+        """Whether a committed membership change is not yet applied."""
         waiting = self.entries[max(0, self.applied - self.base_index) : self.committed - self.base_index]
         return any(isinstance(entry.data, MembershipChange) for entry in waiting)
 
     # -- compaction (Raft §7) ------------------------------------------------------
 
     def offer(self, snapshot: Snapshot) -> None:
-        """A newer snapshot of the state machine, for followers that lag behind; keeps the entries."""
+        """Register a newer snapshot for lagging followers, without discarding entries."""
         if snapshot.index > self.applied:
-            raise InputError(f"a snapshot of entry {snapshot.index}, but only {self.applied} are applied")
+            raise InputError(f"snapshot index {snapshot.index} is ahead of the applied index, {self.applied}")
         if self.snapshot is None or snapshot.index >= self.snapshot.index:
             self.snapshot = snapshot
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to `index`, for which a snapshot must stand."""
+        """Discard the entries up to `index`, which a snapshot must cover."""
         if index <= self.base_index:
-            raise InputError(f"cannot compact to {index}: entries up to {self.base_index} are gone already")
+            raise InputError(f"cannot compact to {index}: entries up to {self.base_index} are already compacted")
         kept = self.snapshot.index if self.snapshot is not None else 0
         if index > kept:
-            raise InputError(f"cannot compact to {index}: the newest snapshot ends with {kept}")
+            raise InputError(f"cannot compact to {index}: the latest snapshot ends at index {kept}")
         term = self.term(index)
         assert term is not None, f"entry {index} is covered by snapshot {kept} but not in the log"
         del self.entries[: index - self.base_index]

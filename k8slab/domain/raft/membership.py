@@ -1,6 +1,6 @@
-"""Who is a member, and how that changes: one at a time or by joint consensus (Raft §6; thesis §4).
+"""Cluster membership, changed one voter at a time or by joint consensus (Raft §6; thesis §4).
 
-`Membership` is a value; a change gives a new one or raises MembershipError and changes nothing.
+`Membership` is immutable. A change returns a new value or raises `MembershipError`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,16 @@ NOBODY_ELSE: frozenset[MemberId] = frozenset()
 
 @dataclass(frozen=True)
 class Change:
-    """One member becomes a voter or a learner or leaves; `update` changes nothing (an address, say)."""
+    """A change to the status of one member.
+
+    Parameters
+    ----------
+    kind : {"voter", "learner", "remove", "update"}
+        Make the member a voter or a learner, or remove it. "update" leaves the membership unchanged; it stands for
+        a change of metadata, such as an address.
+    member : str
+        The ID of the member.
+    """
 
     kind: ChangeKind
     member: MemberId
@@ -27,11 +36,13 @@ class Change:
 
 @dataclass(frozen=True)
 class MembershipChange:
-    """What an entry of the log asks of the membership.
+    """The payload of a log entry that changes the membership (`ConfChangeV2` in etcd-raft).
 
-    auto     : one change is made at once; several pass through a joint membership, left by itself
-    implicit : through a joint membership, left by itself
-    explicit : through a joint membership, left when an empty change asks for it
+    `transition` is one of:
+
+    auto     : apply a single change directly; for several, use a joint configuration and leave it automatically
+    implicit : use a joint configuration and leave it automatically
+    explicit : use a joint configuration and leave it when an empty change is proposed
 
     >>> MembershipChange((Change("voter", "d"),)).is_joint, MembershipChange(()).leaves_joint
     (False, True)
@@ -42,28 +53,28 @@ class MembershipChange:
 
     @property
     def leaves_joint(self) -> bool:
-        """Whether this asks to leave the joint membership."""
+        """Whether this change leaves the joint configuration."""
         return self.transition == "auto" and not self.changes
 
     @property
     def is_joint(self) -> bool:
-        """Whether this passes through a joint membership."""
+        """Whether this change enters a joint configuration."""
         return self.transition != "auto" or len(self.changes) > 1
 
     @property
     def auto_leave(self) -> bool:
-        """Whether the joint membership that this enters is left by itself."""
+        """Whether the joint configuration is left automatically."""
         return self.transition != "explicit"
 
 
 @dataclass(frozen=True)
 class Membership:
-    """Voters, learners, and while a change is under way the voters before it.
+    """A cluster configuration: the voters, the learners and, during joint consensus, the old voters.
 
-    outgoing      : voters before the change; empty unless the membership is joint
-    learners      : receive the log and don't count
-    learners_next : voters of `outgoing` that become learners when the joint membership is left
-    auto_leave    : the leader leaves the joint membership by itself
+    outgoing      : the voters before the change; empty unless the configuration is joint
+    learners      : members that receive the log but do not count toward a quorum
+    learners_next : outgoing voters that become learners when the joint configuration is left
+    auto_leave    : whether the leader leaves the joint configuration automatically
     """
 
     voters: frozenset[MemberId] = NOBODY_ELSE
@@ -82,7 +93,7 @@ class Membership:
         learners_next: Iterable[MemberId] = (),
         auto_leave: bool = False,
     ) -> Membership:
-        """A membership from lists, each checked: nobody twice, no learner that votes.
+        """Create a membership from lists of IDs. Reject duplicates and learners that are also voters.
 
         >>> Membership.of("abc").all_voters == {"a", "b", "c"}
         True
@@ -103,27 +114,27 @@ class Membership:
 
     @property
     def all_voters(self) -> frozenset[MemberId]:
-        """Voters of both halves: those that are asked for a vote."""
+        """The incoming and outgoing voters, which receive vote requests."""
         return self.voters | self.outgoing
 
     @property
     def members(self) -> frozenset[MemberId]:
-        """Everybody that receives the log."""
+        """All members that receive the log."""
         return self.voters | self.outgoing | self.learners
 
     def check(self) -> None:
-        """Raise MembershipError unless the sets fit together."""
+        """Raise `MembershipError` if the member sets are inconsistent."""
         voting = self.learners & self.all_voters
         if voting:
-            raise MembershipError("bad_input", f"{sorted(voting)} can't be voters and learners at once")
+            raise MembershipError("bad_input", f"{sorted(voting)} cannot be both voters and learners")
         if not self.learners_next <= self.outgoing:
             strange = sorted(self.learners_next - self.outgoing)
-            raise MembershipError("bad_input", f"{strange} are to become learners but are no outgoing voters")
+            raise MembershipError("bad_input", f"learners_next lists {strange}, which are not outgoing voters")
         if self.auto_leave and not self.is_joint:
-            raise MembershipError("bad_input", "only a joint membership can be left by itself")
+            raise MembershipError("bad_input", "auto_leave requires a joint configuration")
 
     def after(self, change: MembershipChange) -> tuple[Membership, frozenset[MemberId]]:
-        """The membership after a change, and the members that begin anew in it."""
+        """Return the membership after a change, and the members that need new replication progress."""
         if change.leaves_joint:
             return self.leave_joint(), NOBODY_ELSE
         if change.is_joint:
@@ -131,39 +142,39 @@ class Membership:
         return self.simple(change.changes)
 
     def simple(self, changes: Iterable[Change]) -> tuple[Membership, frozenset[MemberId]]:
-        """Make changes that add or remove one voter at most, so that old and new majorities overlap."""
+        """Apply changes that add or remove at most one voter, so that old and new majorities overlap."""
         if self.is_joint:
-            raise MembershipError("in_joint", "a joint membership must be left before another change")
+            raise MembershipError("in_joint", "the configuration is joint: leave it before another change")
         editor = _Editor(self)
         editor.apply(changes)
         moved = self.voters ^ editor.voters
         if len(moved) > 1:
             raise MembershipError(
-                "not_simple", f"a simple change can move one voter, not {sorted(moved)}: use a joint change"
+                "not_simple", f"a simple change can affect only one voter, not {sorted(moved)}: use a joint change"
             )
         return editor.result(NOBODY_ELSE, auto_leave=False)
 
     def enter_joint(self, changes: Iterable[Change], *, auto_leave: bool) -> tuple[Membership, frozenset[MemberId]]:
-        """Begin a joint membership: the present voters go out, those after the changes come in."""
+        """Enter a joint configuration in which the current voters are the outgoing set."""
         if self.is_joint:
-            raise MembershipError("already_joint", "the membership is joint already")
+            raise MembershipError("already_joint", "the configuration is already joint")
         if not self.voters:
-            raise MembershipError("empty_voters", "a membership without voters can't become joint")
+            raise MembershipError("empty_voters", "a configuration without voters cannot become joint")
         editor = _Editor(self, outgoing=self.voters)
         editor.apply(changes)
         return editor.result(self.voters, auto_leave=auto_leave)
 
     def leave_joint(self) -> Membership:
-        """End a joint membership: who is only outgoing is gone, who was to become a learner is one."""
+        """Leave the joint configuration: drop the outgoing set and demote `learners_next`."""
         if not self.is_joint:
-            raise MembershipError("not_joint", "the membership is not joint, so it can't be left")
+            raise MembershipError("not_joint", "cannot leave a configuration that is not joint")
         return Membership(self.voters, learners=self.learners | self.learners_next)
 
 
 class _Editor:
-    """The sets of a membership while changes are made one after another.
+    """Mutable member sets, used to apply a sequence of changes.
 
-    fresh : members whose replication begins anew, for they were none before, or were removed meanwhile
+    fresh : members that need new replication progress, because they are new or were removed and added again
     """
 
     def __init__(self, membership: Membership, outgoing: frozenset[MemberId] = NOBODY_ELSE) -> None:
@@ -176,7 +187,7 @@ class _Editor:
 
     def apply(self, changes: Iterable[Change]) -> None:
         for change in changes:
-            if not change.member:  # nobody: a change that was struck out
+            if not change.member:  # An empty ID marks a canceled change.
                 continue
             if change.kind == "voter":
                 self._make_voter(change.member)
@@ -209,7 +220,7 @@ class _Editor:
             self.voters.discard(member)
         else:
             self._meet(member)
-        # While an outgoing voter counts, it can't be a learner: it becomes one on leaving.
+        # An outgoing voter still counts toward the quorum, so its demotion waits until the joint state ends.
         (self.learners_next if member in self.outgoing else self.learners).add(member)
 
     def _remove(self, member: MemberId) -> None:
@@ -232,5 +243,5 @@ def _once(what: str, members: Iterable[MemberId]) -> frozenset[MemberId]:
     if twice:
         raise MembershipError("bad_input", f"{what} lists {twice} more than once")
     if "" in listed:
-        raise MembershipError("bad_input", f"{what} lists a member without a name")
+        raise MembershipError("bad_input", f"{what} lists an empty member ID")
     return frozenset(listed)

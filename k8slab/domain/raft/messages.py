@@ -1,8 +1,8 @@
-"""What members say to one another and to those that drive them: plain values.
+"""Immutable values that members exchange with each other and with their drivers.
 
-Kinds and fields follow the field's usual names. A named tuple is a third as dear to make
-as a frozen dataclass, and a commit in a cluster of three makes eight messages. (`index` hides
-the method of that name, which nobody asks of an entry: hence the ignored assignments.)
+Message kinds and fields follow etcd-raft. They are named tuples because those cost a third as much to create as
+frozen dataclasses, and one commit in a three-member cluster creates eight messages. A field named `index`
+shadows `tuple.index`, which is unused; that is the reason for the `type: ignore` comments.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ RESPONSES: Final = frozenset({"append_resp", "heartbeat_resp", "pre_vote_resp", 
 RESPONSE_OF: Final[dict[VoteKind, Kind]] = {"vote": "vote_resp", "pre_vote": "pre_vote_resp"}
 
 NOBODY: Final[MemberId] = ""
-# The context of a vote request that a leader asked for: it overrides leader stickiness (thesis §4.2.3).
+# Context of a vote request during a leadership transfer. It overrides leader stickiness (thesis §4.2.3).
 TRANSFER: Final = "CampaignTransfer"
 
 
 class Entry(NamedTuple):
-    """One entry of the log. Indices count from 1; data is a MembershipChange, None or the application's."""
+    """A log entry. Indices start at 1. `data` is a `MembershipChange`, None (no-op) or an application payload."""
 
     index: int  # type: ignore[assignment]
     term: int
@@ -46,7 +46,7 @@ class Entry(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The state machine after the entry (index, term), and the membership then; data is the application's."""
+    """The application state (`data`) and the membership after applying the entry (`index`, `term`)."""
 
     index: int  # type: ignore[assignment]
     term: int
@@ -55,18 +55,19 @@ class Snapshot(NamedTuple):
 
 
 class Message(NamedTuple):
-    """One message; what a field holds depends on the kind, and 0 or None says nothing.
+    """A Raft message. The meaning of the fields depends on `kind`; unused fields keep their defaults.
 
-    append          : entries that follow (index, log_term); commit is the leader's
-    append_resp     : index is the last that the follower shares; with reject the refused index, and hint
-                      and log_term say where the logs may meet
-    vote, pre_vote  : (index, log_term) is the candidate's last entry; context TRANSFER forces
-    heartbeat       : commit is no further than the follower's log is known to agree; context is the number
-                      of the leader's newest read, which the response repeats
-    snapshot        : snapshot
-    read_index      : context is the asker's; in the response index is what must be applied before answering
-    propose         : entries whose index and term the leader fills in
-    transfer_leader : source is the member that shall lead
+    append          : `entries` follow the entry (`index`, `log_term`). `commit` is the leader's commit index.
+    append_resp     : `index` is the follower's last matching entry. With `reject`, it is the rejected index, and
+                      `hint` and `log_term` identify the last entry that may match.
+    vote, pre_vote  : (`index`, `log_term`) is the candidate's last entry. The context `TRANSFER` overrides leader
+                      stickiness.
+    heartbeat       : `commit` is capped at the follower's match index. `context` is the sequence number of the
+                      leader's latest read, which the response echoes.
+    snapshot        : `snapshot` is the snapshot to install.
+    read_index      : `context` identifies the request. In the response, `index` must be applied before the read.
+    propose         : `entries` to append. The leader assigns their index and term.
+    transfer_leader : `source` is the member that should become leader.
     """
 
     kind: Kind
@@ -84,7 +85,7 @@ class Message(NamedTuple):
 
 
 class HardState(NamedTuple):
-    """What a member must never forget. `commit` may be lost: it is learned again."""
+    """The state that must survive a restart. Losing `commit` is safe, because the leader sends it again."""
 
     term: int = 0
     vote: MemberId = NOBODY
@@ -92,14 +93,14 @@ class HardState(NamedTuple):
 
 
 class ReadState(NamedTuple):
-    """A read that may be answered as soon as the state machine has applied `index`."""
+    """A read that can be served once the state machine has applied `index`."""
 
     index: int  # type: ignore[assignment]
     context: Any
 
 
 class StoreToken(NamedTuple):
-    """The end of the log at the time of a ready(), and its term: what `stored` may take as durable."""
+    """The term, last entry and snapshot index of a `Ready`, which `Raft.stored` marks as durable."""
 
     term: int
     index: int  # type: ignore[assignment]
@@ -108,15 +109,17 @@ class StoreToken(NamedTuple):
 
 
 class Ready(NamedTuple):
-    """What is to be done now, by whoever drives the core.
+    """A batch of work for the driver of the core.
 
-    1. Make durable: hard_state, snapshot, entries (the first one cuts what is stored from its index
-       on); term and vote first, the commit index last. must_sync False says that only the latter changed.
-    2. `messages` may be sent at once, even beside 1. `replies` claim what 1 makes durable: send
-       them only after it.
-    3. Install snapshot, apply committed in order; each MembershipChange among them goes to
-       apply_change() at its place. Answer each read when its index is applied.
-    4. advance(), or stored() after 1 and applied() after 3 when storing and applying run on their own.
+    1. Persist `hard_state`, `snapshot` and `entries`: term and vote first, the commit index last. The first entry
+       truncates the stored log from its index on. If `must_sync` is False, at most the commit index changed.
+    2. Send `messages` at any time, even during step 1. Send `replies` only after step 1, because they acknowledge
+       durable state.
+    3. Install `snapshot`, then apply `committed` in order, passing each `MembershipChange` to `Raft.apply_change`.
+       Serve each of `reads` once its index is applied.
+    4. Call `Raft.advance`. With asynchronous storage, call `Raft.stored` after step 1 and `Raft.applied` after step 3.
+
+    `own` (the self-addressed responses) and `token` are for `Raft.stored`. Drivers do not use them.
     """
 
     hard_state: HardState | None

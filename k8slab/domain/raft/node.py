@@ -1,8 +1,8 @@
-"""A member that lives: the core between a store, a transport and a state machine.
+"""A driver that connects the Raft core to a log store, a transport and a state machine.
 
-The core says what is to be done; this does it, in the one order that is safe: keep, then promise,
-then apply. What it can't trust it doesn't use: a store that fails or holds something else than it
-was given stops the member for good, since going on could vote twice or lose what is committed.
+It processes each `Ready` in the safe order: persist, respond, apply. If the store fails or returns different
+state than was saved, the member stops permanently, because continuing could cause a double vote or lose
+committed entries.
 """
 
 from __future__ import annotations
@@ -20,66 +20,122 @@ from k8slab.domain.raft.quorum import MemberId
 from k8slab.domain.raft.store import LogStorePort
 from k8slab.errors import InputError
 
-# What only members of one's own membership may say. A leader or candidate may be one that this member has yet
-# to hear of, for its log is behind: thesis §4.1.
+# Message kinds that are accepted only from known members. A leader or candidate may still be unknown to a member whose
+# log is behind (thesis §4.1).
 _MEMBERS_ONLY: Final = RESPONSES | {"propose", "read_index", "transfer_leader"}
 
 
 class Envelope(NamedTuple):
-    """A message with the name of its cluster, lest two clusters on one network mix."""
+    """A message tagged with its cluster name, so that clusters can share a network."""
 
     cluster: str
     message: Message
 
 
 class TransportPort(Protocol):
-    """The way to other members. Messages may be lost, late, doubled or out of order; never altered."""
+    """Sends messages to other members. It may drop, delay, duplicate or reorder them, but not alter them."""
 
     def send(self, envelope: Envelope) -> None:
-        """Send to envelope.message.target. Must neither block nor raise for a member that can't be reached."""
+        """Send a message. Must not block or raise if the recipient is unreachable.
+
+        Parameters
+        ----------
+        envelope : Envelope
+            The message. Its recipient is `envelope.message.target`.
+        """
 
 
 class LinePort(TransportPort, Protocol):
-    """One member's own way into a network. It carries nothing any more once another of that name has joined."""
+    """One member's connection to a network. It stops working when another member joins with the same ID."""
 
     def leave(self) -> None:
-        """Messages from and for this member are lost from now on."""
+        """Disconnect. Later messages from and to this member are dropped."""
 
 
 class NetworkPort(Protocol):
-    """Knows by name where members are."""
+    """Routes messages to members by ID."""
 
     def join(self, member: MemberId, receive: Callable[[Envelope], None]) -> LinePort:
-        """From now on `receive` takes the messages for this member; it may be called by any thread."""
+        """Connect a member to the network.
+
+        Parameters
+        ----------
+        member : str
+            The ID of the member.
+        receive : callable
+            Called with each `Envelope` for this member, possibly from any thread.
+
+        Returns
+        -------
+        LinePort
+            The connection through which the member sends.
+        """
 
 
 class StateMachinePort(Protocol):
-    """What the log is for: the same entries in the same order give the same state, everywhere.
+    """The replicated state machine. The same entries in the same order must give the same state.
 
-    One that raises stops its member. It may propose to the member that calls it; that is worked on after it returns.
+    An exception from `apply`, or from restoring a leader's snapshot, stops the member. A method may propose entries
+    to the calling member, which processes them after the method returns.
     """
 
     def apply(self, entry: Entry) -> None:
-        """Do what a committed entry says; entries come in order, each once. Data None says nothing."""
+        """Apply a committed entry. Entries arrive in order, exactly once.
+
+        Parameters
+        ----------
+        entry : Entry
+            The entry. It is a no-op if `entry.data` is None.
+        """
 
     def read(self, context: Any) -> None:
-        """The read asked for with this context may be answered now."""
+        """Serve a linearizable read from the current state.
+
+        Parameters
+        ----------
+        context : object
+            The value that was passed to `RaftNode.read`.
+        """
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace the state by a snapshot's data."""
+        """Replace the state with a snapshot.
+
+        Parameters
+        ----------
+        snapshot : Snapshot
+            The snapshot. `snapshot.data` holds the state.
+        """
 
 
 class RaftNode:
-    """One member, driven by tick(), receive() and propose().
+    """A running member, driven by `tick`, `receive` and `propose`.
 
-    cluster : its name; messages of another are refused
-    members : the first voters; what a stored snapshot says goes before
-    store   : what is in it is where the member starts from; checked first
+    Methods raise `InputError` for an invalid request. They raise `MemberStopped` once the member has stopped; the
+    operator must then repair its store or replace the member.
 
-    working : whether it is about to do what the core says; the state machine is called then
+    Parameters
+    ----------
+    member_id : str
+        The ID of this member.
+    members : iterable of str, default ()
+        The initial voters. The membership of a stored snapshot takes precedence.
+    cluster : str
+        The cluster name. Messages from other clusters are rejected.
+    store : LogStorePort
+        Stable storage. The member validates its contents and starts from them.
+    transport : TransportPort
+        Sends messages to other members.
+    machine : StateMachinePort
+        Receives the committed entries.
+    config : RaftConfig, optional
+        Protocol options. Defaults to `RaftConfig()`.
 
-    A call may raise InputError for what was asked in vain. MemberStopped says that this member has
-    stopped: whoever runs it must repair its store, or let a new member take its place.
+    Attributes
+    ----------
+    working : bool
+        True while the member processes a `Ready`, which includes all calls of `machine.apply`.
+    stopped : str
+        The reason why the member stopped, or "" while it runs.
     """
 
     def __init__(
@@ -94,7 +150,7 @@ class RaftNode:
         config: RaftConfig | None = None,
     ) -> None:
         if not cluster:
-            raise InputError("a cluster needs a name")
+            raise InputError("cluster is empty: expected a non-empty cluster name")
         self.cluster = cluster
         self.stopped = ""
         self._store, self._transport, self._machine = store, transport, machine
@@ -111,19 +167,19 @@ class RaftNode:
         if kept is not None:
             machine.restore(kept)
 
-    # -- in ------------------------------------------------------------------
+    # -- inputs --------------------------------------------------------------
 
     def tick(self) -> None:
-        """Let one unit of time pass."""
+        """Advance the logical clock by one tick."""
         self._ensure_running()
         self.raft.tick()
         self._miss_snapshots()
         self._work()
 
     def _miss_snapshots(self) -> None:
-        """A snapshot that isn't answered within an election timeout was lost: whoever waits for it gets another.
+        """Report a snapshot as failed if it is unacknowledged for an election timeout.
 
-        The transport says nothing of what it loses, and until somebody does a leader sends such a member nothing else.
+        The transport does not report losses, and without a report the leader would never resume replication.
         """
         raft = self.raft
         waiting = {
@@ -137,7 +193,7 @@ class RaftNode:
         self._unanswered = waiting if raft.role == "leader" else {}
 
     def receive(self, envelope: Envelope) -> bool:
-        """Take a message; False if it could not be acted on. ForeignMessage for one that isn't for this member."""
+        """Process a message. Return False if it is rejected; raise `ForeignMessage` if it is misaddressed."""
         self._ensure_running()
         self._check_sender(envelope)
         try:
@@ -148,46 +204,47 @@ class RaftNode:
         return taken
 
     def propose(self, *data: Any) -> bool:
-        """Propose entries; False if that is impossible now. See Raft.propose."""
+        """Propose entries. Return False if the proposal is dropped. See `Raft.propose`."""
         self._ensure_running()
         taken = self.raft.propose(*data)
         self._work()
         return taken
 
     def read(self, context: Any) -> bool:
-        """Ask for a linearizable read: the machine is told when it may be answered. False if no leader is known."""
+        """Request a linearizable read, which `machine.read` serves later. Return False without a leader."""
         self._ensure_running()
         taken = self.raft.read(context)
         self._work()
         return taken
 
     def campaign(self) -> None:
-        """Stand for election now."""
+        """Start an election now."""
         self._ensure_running()
         self.raft.campaign()
         self._work()
 
     def heartbeat(self) -> None:
-        """A leader tells the others that it lives; anybody else does nothing."""
+        """Broadcast a heartbeat if this member is the leader."""
         self._ensure_running()
         self.raft.heartbeat()
         self._work()
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:
-        """Propose a change of membership. See Raft.propose_change."""
+        """Propose a membership change. See `Raft.propose_change`."""
         return self.propose(MembershipChange(tuple(changes), transition))
 
     def transfer_leadership(self, target: MemberId) -> bool:
-        """Let `target` lead; False if no leader or no such member is known."""
+        """Transfer leadership to `target`. Return False if it or the leader is unknown."""
         self._ensure_running()
         taken = self.raft.transfer_leadership(target)
         self._work()
         return taken
 
     def compact(self, data: Any, *, keep: int = 0) -> Snapshot:
-        """Let a snapshot of the state machine, as it is now, stand for all that was applied; that snapshot.
+        """Store `data` as the snapshot at the applied index, compact the log and return the snapshot.
 
-        keep : so many of the entries that it stands for stay in the log, for members that lag behind by less
+        The last `keep` entries that the snapshot covers stay in the log, so that slightly lagging followers do not
+        need the snapshot.
         """
         self._ensure_running()
         log = self.raft.log
@@ -207,36 +264,36 @@ class RaftNode:
                 self.raft.compact(first)
         return snapshot
 
-    # -- what is refused -------------------------------------------------------
+    # -- validation ------------------------------------------------------------
 
     def _ensure_running(self) -> None:
         if self.stopped:
-            raise MemberStopped(f"member {self.raft.member_id!r} has stopped and answers nothing more: {self.stopped}")
+            raise MemberStopped(f"member {self.raft.member_id!r} has stopped and serves no requests: {self.stopped}")
 
     def _stop(self, reason: str) -> MemberStopped:
         self.stopped = reason
-        # Whoever looks at it must not take it for a leader.
+        # A stopped member must not appear to be the leader.
         self.raft.become_follower(self.raft.term, NOBODY)
-        return MemberStopped(f"member {self.raft.member_id!r} stops: {reason}")
+        return MemberStopped(f"member {self.raft.member_id!r} stopped: {reason}")
 
     def _check_sender(self, envelope: Envelope) -> None:
         message, me = envelope.message, self.raft.member_id
         what = f"{message.kind} from {message.source!r}"
         if envelope.cluster != self.cluster:
-            raise ForeignMessage(f"{what} is of cluster {envelope.cluster!r}, but {me!r} is of {self.cluster!r}")
+            raise ForeignMessage(f"{what} belongs to cluster {envelope.cluster!r}, but {me!r} is in {self.cluster!r}")
         if message.target != me:
-            raise ForeignMessage(f"{what} is for {message.target!r}, but came to {me!r}")
+            raise ForeignMessage(f"{what} is addressed to {message.target!r}, but was delivered to {me!r}")
         known = self.raft.tracker.progress
-        # A transfer names the one who shall lead in the place of its sender.
+        # In a transfer request, `source` is the transfer target instead of the sender.
         if message.kind in _MEMBERS_ONLY and message.source not in known:
-            raise ForeignMessage(f"{what}, who is no member: {', '.join(known) or 'nobody is'}")
+            raise ForeignMessage(f"{what}: the sender is not a member (members: {', '.join(known) or 'none'})")
 
-    # -- out -----------------------------------------------------------------
+    # -- outputs -------------------------------------------------------------
 
     def _work(self) -> None:
-        """Do what the core says until it is done."""
+        """Process `Ready` batches until none is left."""
         if self.working:
-            return  # called by the state machine: whoever called that goes on until nothing is left
+            return  # Reentrant call from the state machine: the outer call processes the remaining work.
         self.working = True
         try:
             while self.raft.has_ready:
@@ -254,14 +311,14 @@ class RaftNode:
             for entry in ready.committed:
                 self._apply(entry)
         except Exception as failure:
-            # How much of it took effect nobody knows: it can neither be applied again nor passed over.
-            reason = f"it can't apply what is committed: {type(failure).__name__}: {failure}"
+            # The entry may be partly applied, so it can be neither retried nor skipped.
+            reason = f"applying a committed entry failed: {type(failure).__name__}: {failure}"
             raise self._stop(reason) from failure
         self.raft.advance(ready)
         self._answer((*self._reads, *ready.reads))
 
     def _answer(self, reads: tuple[ReadState, ...]) -> None:
-        """Reads up to what is applied here: a leader's index may be ahead of that."""
+        """Serve the reads whose index is applied locally, and keep the others pending."""
         applied = self.raft.log.applied
         self._reads = [read for read in reads if read.index > applied]
         for read in reads:
@@ -273,7 +330,7 @@ class RaftNode:
             self._transport.send(Envelope(self.cluster, message))
 
     def _keep(self, ready: Ready) -> None:
-        """Store, and see that it is stored: a promise that is not kept is worse than a member that is gone."""
+        """Persist a batch and verify it by reading it back. Stopping is safer than acknowledging lost state."""
         if ready.hard_state is None and ready.snapshot is None and not ready.entries:
             return
         try:
@@ -282,11 +339,12 @@ class RaftNode:
         except Exception as failure:
             raise self._stop(f"its store failed: {type(failure).__name__}: {failure}") from failure
         log = self.raft.log
-        # Not the core's: a snapshot may have told it of a commit index that the store had lost.
+        # Compare with the last saved state, not the core's: a snapshot may give the core a commit index that the store
+        # has lost.
         self._given = ready.hard_state if ready.hard_state is not None else self._given
         wanted = (self._given, log.last_index, log.last_term)
         if held != wanted:
-            raise self._stop(f"its store was given {_end(*wanted)} and holds {_end(*held)}")
+            raise self._stop(f"its store is inconsistent: expected {_end(*wanted)}; found {_end(*held)}")
 
     def _apply(self, entry: Entry) -> None:
         if isinstance(entry.data, MembershipChange):
@@ -296,20 +354,20 @@ class RaftNode:
 
 
 def check_stored(member_id: MemberId, state: HardState, log: Log) -> None:
-    """StoreLies if what a store holds can't be what a member left there."""
+    """Raise `StoreLies` if the stored state could not have been written by a correct member."""
     terms = [log.base_term, *(entry.term for entry in log.entries)]
     indices = [entry.index for entry in log.entries]
     wrong = ""
     if indices != list(range(log.base_index + 1, log.base_index + 1 + len(indices))):
-        wrong = f"entries with a gap or out of order behind {log.base_index}"
+        wrong = f"missing or unordered entries after index {log.base_index}"
     elif terms != sorted(terms):
-        wrong = "entries whose terms fall"
+        wrong = "entries with decreasing terms"
     elif terms[-1] > state.term:
-        wrong = f"an entry of term {terms[-1]}, but {state.term} as the newest term"
+        wrong = f"an entry of term {terms[-1]}, but the current term is {state.term}"
     elif state.commit > log.last_index:
-        wrong = f"{state.commit} as committed, but entries up to {log.last_index} only: some were lost"
+        wrong = f"commit index {state.commit}, but the last index is {log.last_index}: entries were lost"
     if wrong:
-        raise StoreLies(f"member {member_id!r} can't start: its store has {wrong}")
+        raise StoreLies(f"member {member_id!r} cannot start: its store has {wrong}")
 
 
 def _end(state: HardState, index: int, term: int) -> str:

@@ -1,8 +1,10 @@
-"""What a leader knows of one follower, and how much it may send unanswered (Raft §5.3; thesis §10.2.1).
+"""The leader's replication progress and flow control for one follower (Raft §5.3; thesis §10.2.1).
 
-probe     : where the logs meet is unknown; one message at a time
-replicate : the logs meet; messages follow one another without waiting, up to the limits
-snapshot  : the follower is further behind than the log reaches; nothing until it has the snapshot
+A follower is in one of three states:
+
+probe     : the match index is unknown, so the leader sends one append at a time
+replicate : the logs match, so the leader pipelines appends up to the in-flight limits
+snapshot  : the follower needs compacted entries, so the leader pauses until it has the snapshot
 """
 
 from __future__ import annotations
@@ -17,10 +19,10 @@ NO_LIMIT: Final = 2**64 - 1
 
 
 class Inflights:
-    """The appends sent and not yet answered: last index and bytes of each, oldest first.
+    """The window of unacknowledged appends: the last index and size of each, oldest first.
 
-    size      : so many at most
-    max_bytes : full once their bytes reach this; one may pass beyond it. 0 is no limit
+    size      : the maximum number of appends
+    max_bytes : the window is full at this total size, which the last append may exceed; 0 for no limit
     """
 
     __slots__ = ("_sent", "bytes", "max_bytes", "size")
@@ -40,14 +42,14 @@ class Inflights:
         return len(self._sent) >= self.size or (0 < self.max_bytes <= self.bytes)
 
     def add(self, index: int, size_bytes: int) -> None:
-        """Note an append whose last entry is `index`."""
+        """Record an append whose last entry is `index`."""
         if self.full:
-            raise InputError(f"cannot send entry {index}: {self.count} appends of {self.bytes} bytes are unanswered")
+            raise InputError(f"cannot send entry {index}: window full ({self.count} appends, {self.bytes} bytes)")
         self._sent.append((index, size_bytes))
         self.bytes += size_bytes
 
     def free_up_to(self, index: int) -> None:
-        """The follower has answered for everything up to `index`."""
+        """Release the appends that end at or before `index`."""
         sent = self._sent
         while sent and sent[0][0] <= index:
             self.bytes -= sent.popleft()[1]
@@ -58,14 +60,14 @@ class Inflights:
 
 
 class Progress:
-    """One follower as its leader sees it.
+    """The leader's view of one follower.
 
-    match            : the last entry that it is known to share
-    next             : the entry to send next
-    paused           : in probe and replicate, nothing more until an answer or a heartbeat's answer
-    pending_snapshot : index of the snapshot it was sent
-    sent_commit      : the highest commit index that it was sent and can act on
-    recent_active    : it was heard since the last check of the quorum
+    match            : the last index known to be replicated
+    next             : the next index to send
+    flow_paused      : in the probe and replicate states, wait for an append or heartbeat response before sending
+    pending_snapshot : the index of the snapshot in flight
+    sent_commit      : the highest commit index sent that the follower can act on
+    recent_active    : whether the follower has responded since the last quorum check
     """
 
     __slots__ = (
@@ -104,26 +106,26 @@ class Progress:
         return self.flow_paused or self.state == "snapshot"
 
     def become_probe(self) -> None:
-        """Look for where the logs meet: behind what is known, or behind the snapshot it was sent."""
+        """Start probing after the match index, or after the pending snapshot."""
         after = self.pending_snapshot if self.state == "snapshot" else 0
         self._become("probe")
         self.next = max(self.match, after) + 1
         self.sent_commit = min(self.sent_commit, self.next - 1)
 
     def become_replicate(self) -> None:
-        """Send without waiting from what is known to match."""
+        """Start pipelining appends after the match index."""
         self._become("replicate")
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
-        """Wait until it has the snapshot that ends with `index`."""
+        """Pause until the follower has the snapshot at `index`."""
         self._become("snapshot")
         self.pending_snapshot = index
         self.next = index + 1
         self.sent_commit = index
 
     def sent(self, entries: int, size_bytes: int) -> None:
-        """Note that an append left; expect it to arrive, and go on behind it."""
+        """Record a sent append. In the replicate state, advance `next` optimistically."""
         if self.state == "replicate":
             if entries:
                 self.next += entries
@@ -132,17 +134,17 @@ class Progress:
         elif self.state == "probe":
             self.flow_paused = self.flow_paused or entries > 0
         else:
-            raise InputError("nothing is sent to a follower that waits for a snapshot")
+            raise InputError("cannot send an append to a follower that is waiting for a snapshot")
 
     def sent_commit_index(self, commit: int) -> None:
         self.sent_commit = commit
 
     def can_learn_commit(self, commit: int) -> bool:
-        """Whether telling it this commit index could move its own: it must have been sent such entries."""
+        """Return whether sending `commit` could advance the follower's commit index."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def maybe_update(self, index: int) -> bool:
-        """It shares everything up to `index`; False if that is old news."""
+        """Advance the match index to `index`. Return False for a stale acknowledgment."""
         if index <= self.match:
             return False
         self.match = index
@@ -151,13 +153,13 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
-        """It refused entries behind `rejected` and may share those up to `hint`; False for an old refusal."""
+        """Lower `next` to `hint` + 1 after a rejection at `rejected`. Return False if it is stale."""
         if self.state == "replicate":
             if rejected <= self.match:
                 return False
             self.next = self.match + 1
         else:
-            # Only the last probe counts, and that was for the entry behind `rejected`.
+            # Only a rejection of the latest probe counts, and that probe followed index `next - 1`.
             if self.next - 1 != rejected:
                 return False
             self.next = max(min(rejected, hint + 1), self.match + 1)

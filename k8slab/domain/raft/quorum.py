@@ -1,7 +1,7 @@
-"""Majorities: which index is committed, and how a vote stands (Raft §5.2, §5.3; thesis §4.3).
+"""Quorum calculations: the commit index and the result of an election (Raft §5.2, §5.3; thesis §4.3).
 
-A joint membership decides only what both its halves decide. An empty half agrees with
-everything, so that joining with nothing changes nothing.
+A joint configuration requires a majority of both the incoming and the outgoing voters. An empty voter set
+agrees to everything, so a joint configuration with one empty half behaves like the other half.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from typing import Final, Literal
 MemberId = str
 VoteResult = Literal["won", "lost", "pending"]
 
-# The commit index of an empty majority: the other half decides.
+# Commit index of an empty voter set, so that the other half of a joint configuration decides.
 UNBOUNDED: Final = 2**64 - 1
 
 
 def majority(size: int) -> int:
-    """How many of `size` voters decide."""
+    """Return the quorum size for `size` voters."""
     return size // 2 + 1
 
 
 def committed_index(voters: Collection[MemberId], acked: Mapping[MemberId, int]) -> int:
-    """The highest index that most voters have; a voter that acknowledged nothing has 0.
+    """Return the highest index that a majority has acknowledged. A missing voter counts as 0.
 
     >>> committed_index(["a", "b", "c"], {"a": 5, "b": 3})
     3
@@ -36,12 +36,12 @@ def committed_index(voters: Collection[MemberId], acked: Mapping[MemberId, int])
 def joint_committed_index(
     incoming: Collection[MemberId], outgoing: Collection[MemberId], acked: Mapping[MemberId, int]
 ) -> int:
-    """The highest index that most voters of either half have."""
+    """Return the highest index that a majority of both voter sets has acknowledged."""
     return min(committed_index(incoming, acked), committed_index(outgoing, acked))
 
 
 def vote_result(voters: Collection[MemberId], votes: Mapping[MemberId, bool]) -> VoteResult:
-    """How an election stands after these votes; a voter that is absent may still vote.
+    """Return the state of an election. A voter missing from `votes` may still vote.
 
     >>> vote_result(["a", "b", "c"], {"a": True, "b": False})
     'pending'
@@ -60,7 +60,7 @@ def vote_result(voters: Collection[MemberId], votes: Mapping[MemberId, bool]) ->
 def joint_vote_result(
     incoming: Collection[MemberId], outgoing: Collection[MemberId], votes: Mapping[MemberId, bool]
 ) -> VoteResult:
-    """Won if both halves are won, lost as soon as one is lost."""
+    """Return "won" if both voter sets are won, "lost" if either is lost, and otherwise "pending"."""
     results = {vote_result(incoming, votes), vote_result(outgoing, votes)}
     if len(results) == 1:
         return results.pop()

@@ -1,4 +1,4 @@
-"""Reads that go through no entry of the log: each waits until its leader proved to lead (thesis §6.4)."""
+"""ReadIndex requests, which bypass the log and wait until a quorum confirms the leader (thesis §6.4)."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from k8slab.domain.raft.quorum import MemberId
 
 @dataclass(frozen=True)
 class PendingRead:
-    """A read, and the commit index when it came."""
+    """A read request and the commit index at its arrival."""
 
     request: Message
     index: int
 
 
 class PendingReads:
-    """Reads in the order in which they came, numbered from 1; who confirms one confirms all before it.
+    """A queue of reads, numbered from 1. Acknowledging one read acknowledges all earlier reads.
 
-    Heartbeats carry the newest number. The asker's context would not do: asked twice with the same
-    one, answers to the first round could confirm the second.
+    Heartbeats carry the latest sequence number instead of the requester's context. If a context were reused,
+    responses to the first request could wrongly confirm the second.
 
-    acks : the newest read that each member has confirmed
+    acks : the latest sequence number that each member has acknowledged
     """
 
     def __init__(self) -> None:
@@ -31,16 +31,16 @@ class PendingReads:
         self._answered = 0
 
     def add(self, request: Message, index: int) -> int:
-        """Let a read wait; its number."""
+        """Queue a read and return its sequence number."""
         self._waiting.append(PendingRead(request, index))
         return self._answered + len(self._waiting)
 
     def acknowledge(self, member: MemberId, number: int) -> None:
-        """Note that a member answered the heartbeat of a read."""
+        """Record a member's response to the heartbeat that carried `number`."""
         self.acks[member] = max(number, self.acks.get(member, 0))
 
     def take_until(self, number: int) -> list[PendingRead]:
-        """The reads up to and with this one, which wait no longer."""
+        """Remove and return the reads up to and including `number`."""
         count = max(0, number - self._answered)
         taken, self._waiting = self._waiting[:count], self._waiting[count:]
         self._answered += len(taken)
@@ -48,5 +48,5 @@ class PendingReads:
 
     @property
     def last(self) -> int | None:
-        """The newest read's number: every heartbeat carries it, so a lost one is made good."""
+        """The number of the latest pending read. Every heartbeat carries it, which tolerates loss."""
         return self._answered + len(self._waiting) if self._waiting else None

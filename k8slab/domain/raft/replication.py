@@ -1,4 +1,4 @@
-"""How a leader keeps its followers' logs like its own: appends, heartbeats, snapshots (Raft §5.3, §7)."""
+"""Log replication from the leader: appends, heartbeats and snapshots (Raft §5.3, §7)."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ if TYPE_CHECKING:
 
 
 def append_own(raft: Raft, entries: tuple[Entry, ...]) -> bool:
-    """Append a leader's new entries and note that it will have them; False if too much is uncommitted."""
+    """Append new entries to the leader's log. Return False if they exceed `max_uncommitted_bytes`."""
     if not _reserve(raft, entries):
         return False
     first, term = raft.log.last_index + 1, raft.term
     last = raft.log.append([Entry(index, term, entry.data) for index, entry in enumerate(entries, first)])
-    # The leader's own copy counts once it is durable, as any other (thesis §10.2.1).
+    # The leader's own copy counts only once it is durable, like any other copy (thesis §10.2.1).
     raft.reply(Message("append_resp", raft.member_id, raft.member_id, term, last))
     return True
 
 
 def _reserve(raft: Raft, entries: tuple[Entry, ...]) -> bool:
-    """Count the bytes of new entries. The first ones always fit, and empty ones: a leader needs its own."""
+    """Add entries to the uncommitted size. The first proposal and empty (no-op) entries always fit."""
     config = raft.config
     size = payload_sizes(entries, config.payload_bytes)
     if raft.uncommitted_bytes and size and raft.uncommitted_bytes + size > config.max_uncommitted_bytes:
@@ -35,31 +35,31 @@ def _reserve(raft: Raft, entries: tuple[Entry, ...]) -> bool:
 
 
 def release(raft: Raft, entries: tuple[Entry, ...]) -> None:
-    """Entries have been applied: their bytes are uncommitted no more."""
-    # Entries of earlier leaders were never counted here, so the count could fall below zero.
+    """Subtract applied entries from the uncommitted size."""
+    # Entries from earlier leaders were never counted, so clamp at zero.
     raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_sizes(entries, raft.config.payload_bytes))
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a majority has, if its last entry is of this term (Raft §5.4.2)."""
+    """Commit the highest index stored on a majority, if its entry has the current term (Raft §5.4.2)."""
     return raft.log.maybe_commit(raft.tracker.committed(), raft.term)
 
 
 def broadcast_append(raft: Raft) -> None:
-    """Send every other member what it lacks, or at least the commit index."""
+    """Send each peer its missing entries, or at least the commit index."""
     for member in raft.tracker.progress:
         if member != raft.member_id:
             send_append(raft, member)
 
 
 def send_append(raft: Raft, target: MemberId, *, even_empty: bool = True) -> bool:
-    """Send a member the next entries; False if it must wait or, without `even_empty`, lacks nothing."""
+    """Send the next entries. Return False if the target is paused, or is up to date and not `send_if_empty`."""
     progress = raft.tracker.progress[target]
     if progress.paused:
         return False
     log = raft.log
     before = progress.next - 1
-    # Mostly asked once more after all was sent.
+    # Fast path: callers usually try once more after everything has been sent.
     if not even_empty and before == log.last_index:
         return False
     log_term = log.term(before)
@@ -69,7 +69,7 @@ def send_append(raft: Raft, target: MemberId, *, even_empty: bool = True) -> boo
     if not entries and not even_empty:
         return False
     raft.messages.append(Message("append", raft.member_id, target, raft.term, before, log_term, entries, log.committed))
-    # Bytes are only counted where they are limited.
+    # Skip computing sizes unless there is a limit.
     limited = raft.config.max_inflight_bytes < NO_LIMIT
     progress.sent(len(entries), payload_sizes(entries, raft.config.payload_bytes) if limited else 0)
     progress.sent_commit_index(log.committed)
@@ -78,15 +78,15 @@ def send_append(raft: Raft, target: MemberId, *, even_empty: bool = True) -> boo
 
 def _next_entries(raft: Raft, progress: Progress) -> tuple[Entry, ...]:
     log = raft.log
-    # To a follower with a full window, an empty append still carries the commit index.
+    # If the window is full, an empty append still carries the commit index.
     if progress.next > log.last_index or (progress.state == "replicate" and progress.inflights.full):
         return ()
     return log.slice(progress.next, log.last_index, raft.config.max_message_bytes)
 
 
 def _send_snapshot(raft: Raft, target: MemberId, progress: Progress) -> bool:
-    """Send the newest snapshot to a member that lags behind the log; not to one that is silent."""
-    # One that is still being stored is the newest there is.
+    """Send the latest snapshot to a follower that needs compacted entries, if it was recently active."""
+    # A snapshot that is still being persisted is the latest one.
     snapshot = raft.log.received or raft.log.snapshot
     if not progress.recent_active or snapshot is None:
         return False
@@ -96,14 +96,14 @@ def _send_snapshot(raft: Raft, target: MemberId, progress: Progress) -> bool:
 
 
 def broadcast_heartbeat(raft: Raft, context: Any = None) -> None:
-    """Tell every other member that the leader lives."""
+    """Send a heartbeat to every peer."""
     for member in raft.tracker.progress:
         if member != raft.member_id:
             send_heartbeat(raft, member, context)
 
 
 def send_heartbeat(raft: Raft, target: MemberId, context: Any = None) -> None:
-    """A heartbeat says nothing of entries that the follower may lack: it would take others for them."""
+    """Send a heartbeat. The commit index is capped at `match`, since later entries may conflict."""
     progress = raft.tracker.progress[target]
     commit = min(progress.match, raft.log.committed)
     raft.messages.append(Message("heartbeat", raft.member_id, target, raft.term, commit=commit, context=context))

@@ -1,4 +1,4 @@
-"""Where a member keeps what it must never forget: the port, and one that keeps it in memory."""
+"""The stable storage port of a member, and an in-memory implementation."""
 
 from __future__ import annotations
 
@@ -14,28 +14,67 @@ from k8slab.errors import InputError
 class LogStorePort(Protocol):
     """Stable storage of one member.
 
-    A store keeps all of a save() or raises, and a member whose store raised must stop: it can't
-    know what is kept. What was saved with must_sync survives a crash once save() has returned.
+    `save` either stores the whole batch or raises. A member must stop if its store raises, because the stored state
+    is then unknown. A batch with `must_sync` must survive a crash once `save` has returned.
     """
 
     def save(self, ready: Ready) -> None:
-        """Keep hard_state, snapshot and entries of a ready(): term and vote first, the commit index last."""
+        """Persist a batch. Write the term and vote first and the commit index last.
+
+        Parameters
+        ----------
+        ready : Ready
+            The batch whose `hard_state`, `snapshot` and `entries` are stored.
+        """
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
-        """Keep a snapshot of the own state machine, beside the entries."""
+        """Persist a snapshot of the local state machine, without discarding entries.
+
+        Parameters
+        ----------
+        snapshot : Snapshot
+            The snapshot to store.
+        """
 
     def compact(self, index: int) -> None:
-        """Forget entries up to `index`, for which a kept snapshot stands."""
+        """Discard a prefix of the log.
+
+        Parameters
+        ----------
+        index : int
+            The last entry to discard. A stored snapshot covers it.
+        """
 
     def load(self, **limits: Any) -> tuple[HardState, Log]:
-        """What is kept, as a member starts from it: with the snapshot applied, and nothing behind it."""
+        """Load the state from which a member restarts.
+
+        Parameters
+        ----------
+        **limits
+            Keyword arguments for `Log`.
+
+        Returns
+        -------
+        hard_state : HardState
+            The stored term, vote and commit index.
+        log : Log
+            The stored log. The snapshot counts as applied, and later entries do not.
+        """
 
     def tail(self) -> tuple[HardState, int, int]:
-        """What is kept last, read where it is kept: hard_state, and index and term of the last entry."""
+        """Read the latest state back from the storage medium, so that a write can be verified.
+
+        Returns
+        -------
+        hard_state : HardState
+            The stored term, vote and commit index.
+        index, term : int
+            The index and term of the last stored entry.
+        """
 
 
 class MemoryLogStore:
-    """A store that forgets nothing as long as the process lives.
+    """An in-memory `LogStorePort`. Its contents last as long as the process.
 
     >>> store = MemoryLogStore()
     >>> store.append([Entry(1, 1, "x"), Entry(2, 1, "y")])
@@ -62,18 +101,18 @@ class MemoryLogStore:
         self.append(ready.entries)
 
     def install(self, snapshot: Snapshot) -> None:
-        """Let a leader's snapshot stand for everything."""
+        """Replace the whole log with a snapshot from the leader."""
         self.snapshot = snapshot
         self.base_index, self.base_term = snapshot.index, snapshot.term
         self.entries = []
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Put entries in; the first one cuts what is stored from its index on. Compacted ones are left out."""
+        """Truncate the log at the index of the first entry, then append. Skip compacted entries."""
         if not entries or entries[-1].index <= self.base_index:
             return
         first = entries[0].index
         if first > self.last_index + 1:
-            raise LogConflict(f"entry {first} would leave a gap behind {self.last_index}, the last one stored")
+            raise LogConflict(f"entry {first} would leave a gap after the last stored index, {self.last_index}")
         if first <= self.base_index:
             entries = entries[self.base_index + 1 - first :]
         del self.entries[entries[0].index - 1 - self.base_index :]

@@ -1,4 +1,4 @@
-"""Election timeouts: random enough that members rarely agree, yet a function of seed and name."""
+"""Randomized election timeouts, derived deterministically from a seed and the member ID."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ _GOLDEN: Final = 0x9E3779B97F4A7C15
 
 
 class ElectionTimeouts:
-    """Draws of one member. Uniform on election_ticks .. 2 * election_ticks - 1 (Raft §5.2).
+    """One member's timeouts, uniform from `election_ticks` to `2 * election_ticks - 1` (Raft §5.2).
 
-    SplitMix64 (Steele, Lea, Flood 2014): a counter and a mixer, so a draw costs no state to keep.
+    The generator is SplitMix64 (Steele, Lea and Flood 2014), whose only state is a counter.
     """
 
     def __init__(self, seed: int, member_id: str) -> None:
-        # Mixed, as the next seed would else draw the same, one draw later.
+        # Without mixing, consecutive seeds would give the same sequence shifted by one draw.
         self._state = _mix(seed * _GOLDEN + (crc32(member_id.encode()) << 32) & _MASK)
 
     def draw(self, election_ticks: int) -> int:

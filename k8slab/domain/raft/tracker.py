@@ -1,4 +1,4 @@
-"""What a leader and a candidate know of all members: progress, votes, and what they add up to."""
+"""Tracking of the replication progress and the votes of all members."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from k8slab.domain.raft.quorum import (
 
 
 class Tracker:
-    """The membership, each member's progress and the votes of an election.
+    """The membership, the progress of each member and the votes of the current election.
 
-    progress : by member, in the order of their names, so that a run is a function of its inputs
+    `progress` is ordered by member ID, which keeps runs deterministic.
     """
 
     def __init__(self, config: RaftConfig) -> None:
@@ -30,7 +30,7 @@ class Tracker:
         self.votes: dict[MemberId, bool] = {}
 
     def change(self, membership: Membership, fresh: Collection[MemberId], last_index: int) -> None:
-        """Track the members of a new membership; those that are `fresh` begin anew behind `last_index`."""
+        """Switch to a new membership. Members in `added` get new progress that starts at `last_index`."""
         known = self.progress
         self.membership = membership
         self.progress = {
@@ -41,7 +41,7 @@ class Tracker:
             progress.is_learner = member in membership.learners
 
     def reset(self, self_id: MemberId, last_index: int) -> None:
-        """Know nothing but the own log, as at the start of a term."""
+        """Reset all progress at the start of a term, when only the local log is known."""
         for member in self.progress:
             self.progress[member] = Progress(
                 match=last_index if member == self_id else 0,
@@ -51,7 +51,7 @@ class Tracker:
             )
 
     def committed(self) -> int:
-        """The highest index that a majority has, of each half if joint."""
+        """Return the highest index stored on a majority, of both voter sets if joint."""
         index = self._majority_has(self.membership.voters)
         if self.membership.outgoing:
             index = min(index, self._majority_has(self.membership.outgoing))
@@ -63,7 +63,7 @@ class Tracker:
         return matches[len(matches) - majority(len(matches))] if matches else 0
 
     def quorum_active(self, self_id: MemberId) -> bool:
-        """Whether a majority was heard since the last check."""
+        """Return whether a majority has responded since the last check."""
         active = {
             member: member == self_id or progress.recent_active
             for member, progress in self.progress.items()
@@ -72,23 +72,23 @@ class Tracker:
         return self._result(active) == "won"
 
     def forget_activity(self, self_id: MemberId) -> None:
-        """Begin a new period in which members must be heard."""
+        """Mark all peers as inactive for the next CheckQuorum period."""
         for member, progress in self.progress.items():
             if member != self_id:
                 progress.recent_active = False
 
     def confirmed(self, acks: Mapping[MemberId, int]) -> int:
-        """The newest read that a majority has confirmed."""
+        """Return the number of the latest read that a majority has acknowledged."""
         return joint_committed_index(self.membership.voters, self.membership.outgoing, acks)
 
     def record_vote(self, member: MemberId, granted: bool) -> VoteResult:
-        """Count a vote, the first of each member; how the election stands."""
+        """Record the first vote of a member, and return the state of the election."""
         self.votes.setdefault(member, granted)
         return self._result(self.votes)
 
     @property
     def is_singleton(self) -> bool:
-        """Whether one voter alone decides."""
+        """Whether there is exactly one voter and the configuration is not joint."""
         return len(self.membership.voters) == 1 and not self.membership.outgoing
 
     def _result(self, votes: dict[MemberId, bool]) -> VoteResult:
@@ -97,7 +97,7 @@ class Tracker:
         return joint_vote_result(self.membership.voters, self.membership.outgoing, votes)
 
     def _fresh(self, last_index: int) -> Progress:
-        # Active at first, lest a leader that has just added it believes that it lost its quorum.
+        # Start as active. Otherwise a leader that has just added this member could fail its quorum check.
         return Progress(next_index=max(last_index, 1), inflights=self._inflights(), recent_active=True)
 
     def _inflights(self) -> Inflights:
