@@ -1,7 +1,6 @@
-"""A run of the Raft laboratory that moves: members in a ring, messages between them, in a notebook.
+"""Animation of a `LabRun` for notebooks: members in a ring, and messages that move between them.
 
-One picture in SVG whose parts the browser moves by itself (SMIL): no script, no frames, a few
-hundred bytes a message.
+The output is one SVG image with SMIL animations. It needs no script and takes a few hundred bytes per message.
 """
 
 from __future__ import annotations
@@ -31,7 +30,13 @@ _KINDS: Final = {"vote": "#D55E00", "pre_vote": "#E69F00", "append": "#009E73", 
 
 @dataclass(frozen=True)
 class Animation:
-    """A picture that moves in a notebook's cell; `.save("run.html")` for elsewhere."""
+    """An animated SVG image that displays in a notebook. Use `save` to view it elsewhere.
+
+    Parameters
+    ----------
+    svg : str
+        The SVG source.
+    """
 
     svg: str
 
@@ -39,22 +44,58 @@ class Animation:
         return self.svg
 
     def save(self, path: str | Path) -> Path:
-        """Write it as a page of its own."""
+        """Write the animation as a standalone HTML page.
+
+        Parameters
+        ----------
+        path : str or Path
+            The output file.
+
+        Returns
+        -------
+        Path
+            The path of the written file.
+        """
         return write_text(path, f"<!doctype html><meta charset='utf-8'><title>Raft</title>{self.svg}\n")
 
     def __repr__(self) -> str:
-        return f"<Animation of {len(self.svg):,} bytes; shown in a notebook, or by .save('run.html')>"
+        return f"<Animation of {len(self.svg):,} bytes; display it in a notebook, or call .save('run.html')>"
 
 
 def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *, seconds: float = 20.0) -> Animation:
-    """Play a part of a run in so many seconds, again and again.
+    """Create a looping animation of part of a run.
 
-    Discs are members, coloured by role, with their term; dots are messages, and a lost one stops half-way.
+    Each disk is a member, colored by role and labeled with its term. Each dot is a message. A lost message stops
+    halfway.
+
+    Parameters
+    ----------
+    run : LabRun
+        The run to animate.
+    from_ms : float, default 0.0
+        Start of the interval, in ms.
+    until_ms : float, optional
+        End of the interval, in ms. Defaults to the end of the run.
+    seconds : float, default 20.0
+        Playback time of one loop, in seconds.
+
+    Returns
+    -------
+    Animation
+        An animated SVG image.
+
+    Raises
+    ------
+    InputError
+        If the interval is empty or has more than 5,000 messages, or `seconds` is not positive.
     """
     until_ns = run.ended_ns if until_ms is None else round(until_ms * _MS)
     from_ns = round(from_ms * _MS)
     if not 0 <= from_ns < until_ns or seconds <= 0.0:
-        raise InputError(f"from_ms={from_ms:g}, until_ms={until_ns / _MS:g}, seconds={seconds:g}: no time to show")
+        raise InputError(
+            f"from_ms={from_ms:g}, until_ms={until_ns / _MS:g}, seconds={seconds:g}: "
+            "expected 0 <= from_ms < until_ms and seconds > 0"
+        )
     film = _Film(from_ns, until_ns, seconds)
     names = [name for name in run.members if any(change.member == name for change in run.record.roles)]
     angles = [2 * pi * place / len(names) - pi / 2 for place in range(len(names))]
@@ -68,7 +109,7 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
         if from_ns <= m.sent_ns < until_ns and m.source in places and m.target in places and m.source != m.target
     ]
     if len(sent) > _MOST_MESSAGES:
-        raise InputError(f"{len(sent):,} messages are more than {_MOST_MESSAGES:,}: take a shorter time")
+        raise InputError(f"{len(sent):,} messages exceed the limit of {_MOST_MESSAGES:,}: select a shorter interval")
     parts = [_disc(film, run, name, *places[name]) for name in names]
     ways = sorted(m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0)
     usual = ways[len(ways) // 2] if ways else round(_MS)
@@ -77,7 +118,7 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
         reach = 1.0 if m.arrived_ns >= 0 else 0.5
         parts.append(_dot(film, m.kind, places[m.source], places[m.target], m.sent_ns, arrives, reach))
     parts.append(_clock(film))
-    title = f"{from_ns / _MS:,.0f} to {until_ns / _MS:,.0f} ms of virtual time in {seconds:g} s"
+    title = f"{from_ns / _MS:,.0f} to {until_ns / _MS:,.0f} ms of simulated time in {seconds:g} s"
     return Animation(
         f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {_SIZE} {_SIZE + 40}' width='{_SIZE}' role='img' "
         f"font-family='sans-serif'><title>{escape(title)}</title>{''.join(parts)}{_legend()}</svg>"
@@ -86,7 +127,7 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
 
 @dataclass(frozen=True)
 class _Film:
-    """How virtual time becomes a share of the film."""
+    """Maps simulated time to a fraction of the playback time."""
 
     from_ns: int
     until_ns: int
@@ -126,7 +167,7 @@ def _disc(film: _Film, run: LabRun, name: str, x: float, y: float) -> str:
 
 
 def _dot(film: _Film, kind: str, source: Place, target: Place, sent: int, arrives: int, reach: float) -> str:
-    """A message on its way; `reach` is how far of it, 1 if it arrives."""
+    """Return the SVG of a moving message. `reach` is the fraction of the path that it travels."""
     about = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
     start, end = film.share(sent), film.share(arrives)
     if float(end) <= float(start):
@@ -138,7 +179,7 @@ def _dot(film: _Film, kind: str, source: Place, target: Place, sent: int, arrive
         values = [f"{begin:.0f}", f"{begin:.0f}", f"{stop:.0f}", f"{stop:.0f}"]
         moves.append(film.move(attribute, values, ["0", start, end, "1"]))
     seen = film.move("visibility", ["hidden", "visible", "hidden"], ["0", start, end], "discrete")
-    # What answers is smaller than what asks.
+    # Responses are drawn smaller than requests.
     radius = 4 if kind.endswith("resp") else 6
     fill = _KINDS.get(about, "#CC79A7")
     return f"<circle r='{radius}' fill='{fill}' visibility='hidden'>{''.join(moves)}{seen}</circle>"
@@ -164,7 +205,7 @@ def _legend() -> str:
         parts.append(f"<text x='{x + 16}' y='{_SIZE + 12}' font-size='11'>{text}</text>")
         x += 34 + 6 * len(text)
     x = 20
-    kinds = {"vote": "votes", "pre_vote": "pre-votes", "append": "entries", "heartbeat": "heartbeats"}
+    kinds = {"vote": "votes", "pre_vote": "pre-votes", "append": "appends", "heartbeat": "heartbeats"}
     for kind, text in kinds.items():
         parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 28}' r='4' fill='{_KINDS[kind]}'/>")
         parts.append(f"<text x='{x + 16}' y='{_SIZE + 32}' font-size='11'>{text}</text>")

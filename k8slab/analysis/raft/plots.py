@@ -1,6 +1,6 @@
-"""Pictures of Raft: who led when and what was said, the logs, distributions, ablations.
+"""Plots of Raft experiments: role timelines, logs, time distributions and ablations.
 
-Each returns matplotlib Axes, and takes `ax` to draw on yours.
+Each function returns Matplotlib axes, and accepts `ax` to draw on existing axes.
 """
 
 from __future__ import annotations
@@ -30,23 +30,29 @@ if TYPE_CHECKING:
 __all__ = ["ROLE_COLORS", "LabPlots", "ablation_plot", "animate", "distribution_plot", "log_picture", "timeline"]
 
 _MS: Final = 1e6
-# Roles differ in lightness and hatching, so that they can be told apart in grey too.
+# Roles differ in lightness and hatching, so that they are distinguishable in grayscale.
 ROLE_COLORS: Final = {
     "follower": "#cfe3f2", "pre_candidate": "#f7d9a8", "candidate": "#E69F00", "leader": "#0072B2", "down": "#ffffff",
 }  # fmt: skip
 _ROLE_NAMES: Final = {"pre_candidate": "pre-candidate", "down": "down"}
-# What a message is about: colour and name.
+# Color and legend label of each message category.
 _MESSAGES: Final = {
-    "vote": ("#D55E00", "votes"), "pre_vote": ("#E69F00", "pre-votes"), "append": ("#009E73", "entries"),
+    "vote": ("#D55E00", "votes"), "pre_vote": ("#E69F00", "pre-votes"), "append": ("#009E73", "appends"),
     "heartbeat": ("#9a9a9a", "heartbeats"), "other": ("#CC79A7", "other messages"),
 }  # fmt: skip
 _MOST_MESSAGES: Final = 4000
-_BAR: Final = 0.34  # of a lane's height
+_BAR: Final = 0.34  # Bar height as a fraction of the lane height.
 Times = Union["Elections", "Replication", npt.ArrayLike]
 
 
 class LabPlots:
-    """The pictures of a run in the laboratory: `run.plot.timeline()` and the others; help() tells of each."""
+    """The plots of a `LabRun`, available as `run.plot`.
+
+    Parameters
+    ----------
+    run : LabRun
+        The run to plot.
+    """
 
     def __init__(self, run: LabRun) -> None:
         self._run = run
@@ -55,41 +61,136 @@ class LabPlots:
         self, from_ms: float = 0.0, until_ms: float | None = None, *, messages: bool | None = None,
         ax: Axes | None = None,
     ) -> Axes:  # fmt: skip
-        """Roles and terms of every member over time, with messages. See k8slab.analysis.raft.plots.timeline."""
+        """Plot each member's role and term over time, with the messages between members.
+
+        Parameters
+        ----------
+        from_ms : float, default 0.0
+            Start of the interval, in ms.
+        until_ms : float, optional
+            End of the interval, in ms. Defaults to the end of the run.
+        messages : bool, optional
+            Whether to draw messages. By default they are drawn if there are at most 4,000.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. Defaults to a new figure.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+
+        Raises
+        ------
+        InputError
+            Unless `0 <= from_ms < until_ms`.
+        """
         return timeline(self._run, from_ms, until_ms, messages=messages, ax=ax)
 
     def log(self, ax: Axes | None = None) -> Axes:
-        """Every member's log at the end, a cell an entry. See k8slab.analysis.raft.plots.log_picture."""
+        """Plot the last 40 log indices of each member at the end of the run. See `log_picture`.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. Defaults to a new figure.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+
+        Raises
+        ------
+        InputError
+            If the run has no logs.
+        """
         return log_picture(self._run, ax=ax)
 
     def latency(self, ax: Axes | None = None) -> Axes:
-        """How long clients' writes took, as a distribution."""
+        """Plot the cumulative distribution of client write latency.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. Defaults to a new figure.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+
+        Raises
+        ------
+        InputError
+            If no write completed.
+        """
         waits = self._run.commit_latency_ns() / _MS
         if not len(waits):
-            raise InputError("no write of this run was answered")
-        x = "from asking to the answer (ms)"
-        return distribution_plot({"writes": waits}, title="How long a write takes", x=x, ax=ax)
+            raise InputError("no write completed in this run, so there is no latency to plot")
+        x = "Write latency (ms)"
+        return distribution_plot({"writes": waits}, title="Client write latency", x=x, ax=ax)
 
     def animation(self, from_ms: float = 0.0, until_ms: float | None = None, *, seconds: float = 20.0) -> Animation:
-        """The members in a ring and the messages between them, moving; for a notebook."""
+        """Animate the members and their messages, for display in a notebook. See `animate`.
+
+        Parameters
+        ----------
+        from_ms : float, default 0.0
+            Start of the interval, in ms.
+        until_ms : float, optional
+            End of the interval, in ms. Defaults to the end of the run.
+        seconds : float, default 20.0
+            Playback time of one loop, in seconds.
+
+        Returns
+        -------
+        Animation
+            An animated SVG image.
+
+        Raises
+        ------
+        InputError
+            If the interval is empty or has more than 5,000 messages, or `seconds` is not positive.
+        """
         return animate(self._run, from_ms, until_ms, seconds=seconds)
 
     def __repr__(self) -> str:
-        return "<pictures of a run: .timeline() .log() .latency() .animation()>"
+        return "<LabRun plots: .timeline() .log() .latency() .animation()>"
 
 
-# -- who led when ------------------------------------------------------------------
+# -- role timeline -----------------------------------------------------------------
 
 
 def timeline(
     run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *, messages: bool | None = None,
     ax: Axes | None = None,
 ) -> Axes:  # fmt: skip
-    """A lane a member: its role as a bar with the term on it, and messages between the lanes.
+    """Plot each member's role and term over time, with the messages between members.
 
-    from_ms, until_ms : the time to show; to the end if not given
-    messages          : whether to draw them; if not given, where there are 4,000 at most. A lost one ends in a
-                        cross half-way.
+    Each member has one lane. A lost message ends halfway, in a cross.
+
+    Parameters
+    ----------
+    run : LabRun
+        The run to plot.
+    from_ms : float, default 0.0
+        Start of the interval, in ms.
+    until_ms : float, optional
+        End of the interval, in ms. Defaults to the end of the run.
+    messages : bool, optional
+        Whether to draw messages. By default they are drawn if there are at most 4,000.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. Defaults to a new figure.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes.
+
+    Raises
+    ------
+    InputError
+        Unless `0 <= from_ms < until_ms`.
     """
     from_ns, until_ns = _span(run, from_ms, until_ms)
     members = [name for name in run.members if any(change.member == name for change in run.record.roles)]
@@ -112,17 +213,17 @@ def timeline(
     if shown and any(m.arrived_ns < 0 for m in sent):
         lines.append(Line2D([], [], color=style.INK, marker="x", linestyle="", markersize=5, label="lost"))
     style.legend(ax, handles=[*roles, *lines])
-    note = "Numbers are terms; dashed lines are what was done to the cluster." + (
-        "" if shown or messages is False else f" {len(sent):,} messages are not drawn: look at a shorter time."
+    note = "Numbers are terms. Dashed lines mark injected actions." + (
+        "" if shown or messages is False else f" {len(sent):,} messages omitted; select a shorter interval."
     )
-    return style.finish(ax, "Who led when", "virtual time (ms)", "", note=note, grid="x")
+    return style.finish(ax, "Raft roles and terms over time", "Simulated time (ms)", "Member", note=note, grid="x")
 
 
 def _span(run: LabRun, from_ms: float, until_ms: float | None) -> tuple[int, int]:
     until_ns = run.ended_ns if until_ms is None else round(until_ms * _MS)
     from_ns = round(from_ms * _MS)
     if not 0 <= from_ns < until_ns:
-        raise InputError(f"from_ms={from_ms:g}, until_ms={until_ns / _MS:g}: wanted 0 <= from_ms < until_ms")
+        raise InputError(f"from_ms={from_ms:g}, until_ms={until_ns / _MS:g}: expected 0 <= from_ms < until_ms")
     return from_ns, until_ns
 
 
@@ -140,7 +241,7 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
                 Rectangle((start, lane - _BAR / 2), stop - start, _BAR, facecolor=ROLE_COLORS[change.role],
                           edgecolor="#8a8a8a", linewidth=0.5, hatch="////" * (change.role == "down"), zorder=2)
             )  # fmt: skip
-            # A number that its bar can't hold says nothing; nor does one that stands there already.
+            # Omit the term label if the bar is too narrow or the label would repeat the previous one.
             if stop - start > 0.022 * width and change.role != "down" and (change.role, change.term) != term_shown:
                 ink = "white" if change.role == "leader" else style.INK
                 ax.text(start + 0.004 * width, lane, str(change.term), fontsize=8, color=ink, va="center", zorder=4,
@@ -153,7 +254,7 @@ def _about(kind: str) -> str:
 
 
 def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) -> list[str]:
-    """Lines from lane to lane; what they are about."""
+    """Draw messages as lines between lanes, and return the categories that occur."""
     found: dict[str, list[list[tuple[float, float]]]] = {}
     crosses = []
     ways = [m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0]
@@ -183,20 +284,39 @@ def _draw_actions(ax: Axes, run: LabRun, from_ns: int, until_ns: int, lanes: int
     last = -np.inf
     for at_ns, what, member in actions[["at_ns", "detail", "member"]].itertuples(index=False):
         ax.axvline(at_ns / _MS, color=style.INK, linewidth=0.8, linestyle=(0, (3, 2)), zorder=1)
-        # Names that would lie on one another are left out.
+        # Omit labels that would overlap.
         if at_ns / _MS - last > 0.12 * (until_ns - from_ns) / _MS:
             last = at_ns / _MS
             text = f" {what.lower()} {member}".rstrip()
             ax.text(last, 0.7, text, fontsize=8, color=style.INK, va="top", clip_on=True)
 
 
-# -- the logs ------------------------------------------------------------------------
+# -- logs ----------------------------------------------------------------------------
 
 
 def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Axes:
-    """A row a member, a cell an entry, coloured by term: what is where, and up to where it is committed.
+    """Plot the final log of each member, with one cell per entry, colored by term.
 
-    entries : so many at most, the last ones. Compacted entries are hatched.
+    A black bar marks each member's commit index. Uncommitted entries are pale, and compacted entries are hatched.
+
+    Parameters
+    ----------
+    run : LabRun
+        The run to plot.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. Defaults to a new figure.
+    entries : int, default 40
+        Maximum number of log indices to show, counted from the end of the longest log.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes.
+
+    Raises
+    ------
+    InputError
+        If the run has no logs.
     """
     logs = [log for log in run.logs if log.terms or log.base_index]
     if not logs:
@@ -224,10 +344,10 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
     ax.set_yticks([-row for row in range(len(logs))], [log.member for log in logs])
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)
-    style.legend(ax, "term", [Patch(color=style.color(place), label=str(term)) for place, term in enumerate(terms)])
-    note = "A black bar stands behind the last entry known to be committed; paler entries are not."
-    note += " Hatched: replaced by a snapshot." if any(log.base_index >= first for log in logs) else ""
-    return style.finish(ax, "The logs at the end", "index of the entry", "", note=note, grid="none")
+    style.legend(ax, "Term", [Patch(color=style.color(place), label=str(term)) for place, term in enumerate(terms)])
+    note = "Black bar: commit index. Pale: not known to be committed."
+    note += " Hatched: compacted into a snapshot." if any(log.base_index >= first for log in logs) else ""
+    return style.finish(ax, "Raft logs at the end of the run", "Log index", "Member", note=note, grid="none")
 
 
 # -- distributions ---------------------------------------------------------------------
@@ -237,24 +357,46 @@ def distribution_plot(
     times: Mapping[str, Times],
     published: Mapping[str, pd.DataFrame] | None = None,
     *,
-    title: str = "How long the cluster has no leader",
-    x: str = "time without a leader (ms)",
+    title: str = "Leader election time",
+    x: str = "Time without a leader (ms)",
     note: str = "",
     ax: Axes | None = None,
 ) -> Axes:
-    """Which share of elections or writes was over within a time, a line each; published curves as marks.
+    """Plot cumulative distributions of election times or write latencies on a logarithmic axis.
 
-    times     : by name: Elections, Replication, or values
-    published : by the same names: frames with `share` and `time_ms`, as published_curve() gives
+    Parameters
+    ----------
+    times : mapping of str to Elections, Replication or array-like
+        One series per legend label. Infinite values count toward the total but are not drawn.
+    published : mapping of str to pandas.DataFrame, optional
+        Reference curves from `published_curve`, with the same keys as `times`. They are drawn as markers.
+    title : str, default "Leader election time"
+        The plot title.
+    x : str, default "Time without a leader (ms)"
+        The x-axis label.
+    note : str, default ""
+        A subtitle. If empty and `published` is given, it explains the lines and markers.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. Defaults to a new figure.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes.
+
+    Raises
+    ------
+    InputError
+        If `times` is empty or a series has no finite value.
     """
     if not times:
-        raise InputError("no times to show")
+        raise InputError("times is empty: expected at least one series")
     ax = style.new_axes(ax)
     marked = published or {}
     for position, (name, given) in enumerate(times.items()):
         values, trials = _values(given)
         share = 100.0 * np.arange(1, len(values) + 1) / trials
-        # A thousand steps are finer than any screen.
+        # Downsample to 1,000 steps, which is enough for display.
         at = np.unique(np.linspace(0, len(values) - 1, min(len(values), 1000)).round().astype(np.int64))
         ax.step(values[at], share[at], where="post", linewidth=1.8, label=name, color=style.color(position),
                 linestyle="-" if marked else style.DASHES[position % len(style.DASHES)])
@@ -264,42 +406,42 @@ def distribution_plot(
                     markeredgecolor="white", markeredgewidth=0.5)
     ax.set_xscale("log")
     low, high = ax.get_xlim()
-    # Over more than two decades and a half, names at 2 and 5 would lie on one another.
+    # Beyond about 2.5 decades, tick labels at 2 and 5 would overlap.
     ax.xaxis.set_major_locator(LogLocator(subs=(1.0, 2.0, 5.0) if high < 300 * low else (1.0,)))
     ax.xaxis.set_minor_locator(NullLocator())
     style.thousands(ax.xaxis)
     ax.set(ylim=(-2.0, 102.0))
     ax.set_yticks(range(0, 101, 20))
     style.legend(ax)
-    said = note or ("Lines: simulated here. Marks: published." if marked else "")
-    return style.finish(ax, title, x, "done within that time (%)", note=said)
+    said = note or ("Lines: simulated. Markers: published." if marked else "")
+    return style.finish(ax, title, x, "Cumulative probability (%)", note=said)
 
 
 def _values(given: Times) -> tuple[npt.NDArray[np.float64], int]:
-    """Sorted times that are finite, at least one; and how many there are with the others."""
+    """Return the sorted finite times, and the total count including infinite times."""
     raw = getattr(given, "time", getattr(given, "latency", given))
     values = np.sort(np.asarray(raw, dtype=np.float64))
     if not len(values) or not np.isfinite(values[0]):
-        raise InputError("a distribution needs one finite time or more")
+        raise InputError("a distribution needs at least one finite time")
     return values[np.isfinite(values)], len(values)
 
 
 # -- ablations ---------------------------------------------------------------------------
 
 _LEVELS: Final = {
-    "loss": "messages lost (%)", "deaf member": "messages lost on their way to one member (%)",
-    "cut link": "messages lost between two members (%)",
-    "clock drift": "clocks too fast or too slow by up to (%)",
+    "loss": "Message loss rate (%)", "deaf member": "Inbound message loss rate at one member (%)",
+    "cut link": "Message loss rate on one link (%)",
+    "clock drift": "Maximum clock drift (%)",
 }  # fmt: skip
 _MEASURES: Final = {
-    "unserved_percent": ("time without a usable leader (%)", "When nobody can write"),
-    "leaders_per_minute": ("leaders elected a minute", "How often the leader changes"),
-    "candidacies_per_minute": ("terms begun a minute", "How often somebody stands"),
+    "unserved_percent": ("Time without a usable leader (%)", "Unavailability"),
+    "leaders_per_minute": ("Leaders elected per minute", "Leader changes"),
+    "candidacies_per_minute": ("Elections started per minute", "Election attempts"),
 }
 
 
 def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
-    """A metric against how bad the condition is, a line a set of switches; bands are 95 % intervals of the means."""
+    """Plot a metric against the fault level, with one line and 95% confidence band per configuration."""
     ablation.value(metric, "both", ablation.frame["level_percent"].iloc[0] / 100)
     y, title = _MEASURES[metric]
     ax = style.new_axes(ax)
@@ -312,7 +454,8 @@ def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes
     ax.set_ylim(bottom=0)
     style.thousands(ax.xaxis)
     style.thousands(ax.yaxis)
-    style.legend(ax, "switched on")
+    style.legend(ax, "Enabled")
     trials = int(frame["trials"].iloc[0])
-    note = f"{ablation.setup.members} members, {trials} clusters a point; bands: 95 % of the mean."
-    return style.finish(ax, f"{title}: {ablation.condition}", _LEVELS[ablation.condition], y, note=note)
+    note = f"{ablation.setup.members} members, {trials} trials per point. Bands: 95% confidence interval of the mean."
+    x = _LEVELS[ablation.condition]
+    return style.finish(ax, f"{title} vs. {x.removesuffix(' (%)').lower()}", x, y, note=note)

@@ -1,8 +1,8 @@
-"""Published distributions of Raft's election times, as quantiles.
+"""Published distributions of Raft election times, as quantiles.
 
-Read off the vector figures of Diego Ongaro's dissertation, "Consensus: Bridging Theory and Practice"
-(Stanford 2014; github.com/ongardie/dissertation, CC-BY 4.0): fig. 9.8, which is figure 16 of the
-extended Raft paper (USENIX ATC 2014), measured on LogCabin; 9.9 and 9.10, simulated.
+The values are extracted from the vector figures of Diego Ongaro's dissertation, "Consensus: Bridging Theory and
+Practice" (Stanford 2014; github.com/ongardie/dissertation, CC-BY 4.0). Figure 9.8, which is figure 16 of the
+extended Raft paper (USENIX ATC 2014), was measured on LogCabin. Figures 9.9 and 9.10 were simulated.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pandas as pd
 
 from k8slab.errors import UnknownName
 
-# Figure -> its curves: ranges of the election timeout in ms, or how many of five servers are down.
+# The curves of each figure: election timeout ranges in ms, or the number of failed servers out of five.
 PUBLISHED: Final = {
     "16": ("150-150", "150-151", "150-155", "150-175", "150-200", "150-300", "12-24", "25-50", "50-100", "100-200"),
     "9.9": ("f=0", "f=1", "f=2"),
@@ -31,8 +31,28 @@ def _table() -> pd.DataFrame:
 
 
 def published_curve(figure: str, curve: str) -> pd.DataFrame:
-    """A published curve: share of the elections, and the time_ms within which they were over.
+    """Return a published cumulative distribution of election times.
 
+    Parameters
+    ----------
+    figure : {"16", "9.9", "9.10"}
+        Figure 16 of the extended Raft paper, or a figure of Ongaro's thesis.
+    curve : str
+        A name from `PUBLISHED[figure]`: a timeout range in ms, such as "150-300", or a number of failed servers, such
+        as "f=1".
+
+    Returns
+    -------
+    pandas.DataFrame
+        Columns share (a fraction of the elections) and time_ms (the time within which they completed).
+
+    Raises
+    ------
+    UnknownName
+        If the figure or the curve is unknown.
+
+    Examples
+    --------
     >>> curve = published_curve("16", "150-300")
     >>> float(curve.loc[curve["share"] == 0.5, "time_ms"].item())
     171.3

@@ -1,4 +1,4 @@
-"""What a run's store did: its commits, and the times without a leader."""
+"""Frames and metrics of the simulated store: commits, and intervals without a leader."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MS: Final = 1_000_000
 
 
 def commits_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a turn of a loop that wrote something, in the order committed."""
+    """Return one row per controller run that wrote to the store, in commit order."""
     commits = world.parts["store"]
     asked, committed = (np.array(at, dtype=np.int64) for at in (commits.asked_ns, commits.committed_ns))
     return pd.DataFrame(
@@ -34,7 +34,7 @@ def commits_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def leaderless_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a time in which nobody led, cut at the run's end."""
+    """Return one row per interval without a leader, clipped to the end of the run."""
     spans = [one for one in world.parts["store"].run.leaderless if one.start_ns < history.until_ns]
     start = np.array([one.start_ns for one in spans], dtype=np.int64)
     end = np.minimum(np.array([one.end_ns for one in spans], dtype=np.int64), history.until_ns)
@@ -49,7 +49,7 @@ def leaderless_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def store_metrics(run: Run) -> Metrics:
-    """What `summary` says of the store."""
+    """Return the store metrics of the run summary."""
     latency = run.frames["commits"]["latency_ms"].to_numpy()
     leaderless = run.frames["leaderless"]
     at = {f"commit_latency_p{q}": np.percentile(latency, q) if len(latency) else np.nan for q in (50, 99)}

@@ -1,4 +1,4 @@
-"""How long a run's loops waited for their store, and when nobody led it."""
+"""Plot of the simulated store's commit latency and its intervals without a leader."""
 
 from __future__ import annotations
 
@@ -17,17 +17,32 @@ from k8slab.errors import InputError
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
-# More points than that are drawn faint, lest they hide one another.
+# Above this count, points are smaller and more transparent to reduce overplotting.
 _FEW: Final = 1_500
 
 
 def store(run: Run, ax: Axes | None = None) -> Axes:
-    """How long each turn of a loop waited for its commit, and when nobody led the store.
+    """Plot the commit latency of each controller run, and shade the intervals without a store leader.
 
-    Raises InputError for a run without a store.
+    Parameters
+    ----------
+    run : Run
+        A run of a simulation that has a `Store`.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. Defaults to a new figure.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes.
+
+    Raises
+    ------
+    InputError
+        If the simulation has no store.
     """
     if run.simulation.store is None:
-        raise InputError("nothing to draw: the run has no store; give the Simulation store=Store()")
+        raise InputError("nothing to plot: the run has no store; pass store=Store() to Simulation")
     commits, spans = run.frames["commits"], run.frames["leaderless"]
     edges, scale = time_of(np.array([0]), np.array([run.until_ns]))
     unit = edges[-1] / run.until_ns
@@ -40,26 +55,26 @@ def store(run: Run, ax: Axes | None = None) -> Axes:
             color=style.color(position), marker="os^Dv"[position % 5], alpha=0.75 if few else 0.3, mew=0,
         )  # fmt: skip
     for row in spans.itertuples():
-        # An election takes a second or two: in a run of days that is less than a line's width.
+        # An election takes 1 to 2 s, so in a run of days only the edge line makes it visible.
         ax.axvspan(row.start_ns * unit, row.end_ns * unit, color=style.color(3), alpha=0.4, linewidth=1.0)
     if len(spans):
-        handles.append(Patch(color=style.color(3), alpha=0.4, label="nobody led"))
+        handles.append(Patch(color=style.color(3), alpha=0.4, label="no leader"))
     if handles:
-        style.legend(ax, "loop", handles)
+        style.legend(ax, "Controller", handles)
         for handle in _legend_handles(ax):
             handle.set_alpha(0.8)
             if isinstance(handle, Line2D):
                 handle.set_markersize(4.0)
     if len(commits):
         low, high = commits["latency_ms"].min(), commits["latency_ms"].max()
-        # Whole powers of ten, so that each label stands at one.
+        # Round the limits to powers of ten, so that the ticks fall on them.
         ax.set(yscale="log", ylim=(10.0 ** np.floor(np.log10(low)), 10.0 ** (np.floor(np.log10(high)) + 1)))
         style.thousands(ax.yaxis)
         ax.yaxis.set_minor_formatter(NullFormatter())
     ax.set_xlim(0, edges[-1])
-    store, times = run.simulation.store, "time" if len(spans) == 1 else "times"
+    store, times = run.simulation.store, "interval" if len(spans) == 1 else "intervals"
     note = f"{store.members} members; {len(spans):,} {times} without a leader. {note_of(run)}"
-    return style.finish(ax, "From asking to committed", f"virtual time ({scale})", "ms", note=note)
+    return style.finish(ax, "Store commit latency", f"Simulated time ({scale})", "Commit latency (ms)", note=note)
 
 
 def _legend_handles(ax: Axes) -> list[Any]:

@@ -1,4 +1,4 @@
-"""What changes a cluster of several facades: decided by the leader, committed by Raft, carried out by all alike."""
+"""Replicated commands: the leader proposes each state mutation, Raft commits it, and every member applies it."""
 
 from __future__ import annotations
 
@@ -14,21 +14,20 @@ from k8slab.domain.raft.errors import NotCommitted, NotLeader
 if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
 
-# The key that makes an entry of the log an intent.
+# The key that marks a log entry as a replicated command.
 INTENT: Final = "intent"
-# The key of a snapshot, which stands for all intents before it.
+# The key that marks a snapshot, which replaces all earlier commands.
 _IMAGE: Final = "image"
 
 
 class Intents:
-    """Turns verbs into entries of the log, and entries into verbs. Implements IntentPort.
+    """Replicates state mutations as commands in the Raft log. Implements `IntentPort`.
 
-    clock     : whose time a leader writes into its intents
-    lock      : held from deciding to acting, and while entries are carried out; the state's
+    Only the leader proposes commands, and only after it has applied its whole log, including an entry of its own
+    term. A command is therefore based on the same state that every member has when it applies that command, and no
+    command of an earlier leader can come in between. At most one command is in flight.
 
-    Only who leads decides, and only once all of the log is carried out here, an entry of its own term with it:
-    so what it decides on is what every member has when it comes to that entry, and no intent of a leader before
-    can come in between. One intent is on its way at a time.
+    The leader timestamps each command with `clock`.
     """
 
     def __init__(self, clock: TimePort) -> None:
@@ -49,51 +48,53 @@ class Intents:
         take_over: Callable[[], None],
         wait_s: float,
     ) -> None:
-        """Where to propose, and what to do first when this member has come to lead.
+        """Attach the command log to a consensus member.
 
-        wait_s : how long a decision may take; 0 where messages are delivered by whoever sends them
+        lock      : the state lock, held from proposing a command to applying it, and while entries are applied
+        on_elected : called before this member's first command in each term that it leads
+        wait_s    : how long to wait for a commit; 0 if the sender delivers messages synchronously
         """
         self._consensus, self._lock, self._take_over, self._wait_s = consensus, lock, take_over, wait_s
 
     def now(self) -> int:
-        """The decision's time while one is carried out, the clock's otherwise."""
+        """Return the timestamp of the command being applied, or else the current time."""
         return self._clock.now() if self._at_ns is None else self._at_ns
 
     def register(self, verb: str, act: Callable[..., Any]) -> None:
-        """How this member carries out decisions of this name."""
+        """Register the function that applies commands of this name."""
         self._verbs[verb] = act
 
     def keep(self, part: str, take: Callable[[], Any], put: Callable[[Any], object]) -> None:
-        """What intents make, a part of every snapshot: `take` copies it, `put` has it from such a copy.
+        """Register a part of the state for snapshots, with functions that copy and restore it.
 
-        Parts are put back in the order in which they came.
+        Parts are restored in registration order.
         """
         self._parts[part] = take, put
 
-    # -- deciding ------------------------------------------------------------------------
+    # -- proposing -----------------------------------------------------------------------
 
     def decide(self, verb: str, *arguments: Any, **named: Any) -> Any:
-        """Have a verb decided, and carry it out. See IntentPort."""
-        # Only with the lock is a decision that is being carried out this thread's own.
+        """Commit a command, apply it and return its result. See `IntentPort`."""
+        # Check under the lock, so that a command being applied is known to belong to this thread.
         with self._lock:
             if self._at_ns is not None:
                 return self._verbs[verb](*arguments, **named)
         with self.acting():
-            if self._at_ns is not None:  # what was to be done before anything else
+            if self._at_ns is not None:  # Nested in a command that is being applied.
                 return self._verbs[verb](*arguments, **named)
             asked = (self._consensus.member_id, next(self._serials))
             intent = {
                 INTENT: verb, "arguments": arguments, "named": named, "at_ns": self._clock.now(), "by": asked,
             }  # fmt: skip
-            # A member of this name that was here before may have used these numbers; all of that is carried out by now.
+            # An earlier member with this ID may have used the same serial numbers. Its commands are all applied.
             self._outcomes.clear()
             self._consensus.propose_and_wait(intent, self._office, self._wait_s)
             self.catch_up()
             if asked not in self._outcomes:
                 self._office = 0
                 raise NotCommitted(
-                    f"member {asked[0]!r} could not have {verb!r} committed: it leads no more, or hears no majority. "
-                    "It may yet take effect: look, then ask again"
+                    f"member {asked[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a majority. "
+                    "The command may still take effect, so check the state before retrying"
                 )
             outcome, error = self._outcomes.pop(asked)
             if error is not None:
@@ -102,7 +103,7 @@ class Intents:
 
     @contextmanager
     def acting(self) -> Iterator[None]:
-        """Read, decide and act within this: NotLeader unless this member leads and knows all that was decided."""
+        """Hold the lock for a read-modify-write. Raise `NotLeader` unless this member is a caught-up leader."""
         with self._lock:
             self.catch_up()
             if self._depth == 0:
@@ -120,8 +121,8 @@ class Intents:
         if not term:
             self._office = 0
             leader = consensus.leader
-            who = f"{leader!r} does" if leader and leader != consensus.member_id else "nobody is known to"
-            raise NotLeader(f"member {consensus.member_id!r} can't decide: it doesn't lead now, {who}")
+            who = f"the leader is {leader!r}" if leader and leader != consensus.member_id else "no leader is known"
+            raise NotLeader(f"member {consensus.member_id!r} cannot accept writes: it is not the active leader; {who}")
         if term != self._office:
             self._office = term
             self._depth += 1
@@ -133,19 +134,19 @@ class Intents:
             finally:
                 self._depth -= 1
 
-    # -- carrying out --------------------------------------------------------------------
+    # -- applying ------------------------------------------------------------------------
 
     def committed(self, entry: dict[str, Any]) -> None:
-        """An entry was committed: it is carried out as soon as somebody has the lock and looks."""
+        """Queue a committed entry for the next `catch_up`."""
         self._committed.append(entry)
 
     def restored(self, image: dict[str, Any]) -> None:
-        """A snapshot stands for all that was committed before it, whether that was carried out here or not."""
+        """Queue a snapshot, which supersedes all earlier entries, whether applied or not."""
         self._committed.clear()
         self._committed.append({_IMAGE: image})
 
     def catch_up(self) -> None:
-        """Carry out all that is committed, in order; when there is much of it, let a snapshot stand for it."""
+        """Apply all committed entries in order, then compact the log if a snapshot is due."""
         with self._lock:
             if self._at_ns is not None:
                 return
@@ -158,7 +159,7 @@ class Intents:
             self._consensus.compact(self._image)
 
     def _image(self) -> dict[str, Any] | None:
-        """All parts as they are after the last entry that was applied; None if there are some to carry out yet."""
+        """Return a snapshot of all registered parts, or None if committed entries are still queued."""
         if self._committed:
             return None
         return {"at_ns": self._clock.now(), "parts": {part: take() for part, (take, _) in self._parts.items()}}
@@ -177,7 +178,7 @@ class Intents:
         try:
             outcome = self._verbs[intent[INTENT]](*intent["arguments"], **intent["named"])
         except Exception as refused:
-            # A verb that raises has changed nothing, here as everywhere: whoever asked for it is told.
+            # A command that raises changes nothing on any member. The proposer receives the exception.
             error = refused
         finally:
             self._at_ns = None

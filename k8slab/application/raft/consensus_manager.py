@@ -1,4 +1,4 @@
-"""The consensus manager: one member of a Raft cluster, driven by time and messages."""
+"""A thread-safe Raft member, driven by a clock and by incoming messages."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ Result = TypeVar("Result")
 
 ELECTION_TIMEOUT_S: Final = 5.0
 ELECTION_TICKS: Final = 10
-# etcd takes a snapshot after so many entries.
+# etcd's snapshot interval, in entries.
 SNAPSHOT_EVERY: Final = 10_000
-# To the outside, a member that only asks whether it would be elected is a candidate as well.
+# The public API reports a pre-candidate as a candidate.
 _ROLES: Final = {
     "leader": ConsensusRole.LEADER,
     "follower": ConsensusRole.FOLLOWER,
@@ -47,7 +47,7 @@ _ROLES: Final = {
 
 
 class _Outbox:
-    """Messages that wait until the manager's lock is free; a transport, to the member."""
+    """A transport that buffers messages until the manager has released its lock."""
 
     def __init__(self, transport: TransportPort | None, send: Callable[[Message], object] | None) -> None:
         self.transport, self._send = transport, send
@@ -62,7 +62,7 @@ class _Outbox:
         return taken
 
     def post(self, envelopes: list[Envelope]) -> None:
-        """Send each, whatever becomes of the others: one member that can't be reached costs no majority."""
+        """Send every envelope even if some fail, so that one unreachable member cannot block a quorum."""
         for envelope in envelopes:
             target = envelope.message.target
             try:
@@ -71,7 +71,7 @@ class _Outbox:
                 elif self._send is not None:
                     self._send(envelope.message)
             except Exception as failure:
-                # Said once: a leader tries again every half second.
+                # Warn only once, because a leader retries every half second.
                 if target not in self._out_of_reach:
                     self._out_of_reach.add(target)
                     _LOG.warning("messages for member %r are lost: %s: %s", target, type(failure).__name__, failure)
@@ -80,7 +80,7 @@ class _Outbox:
 
 
 class _Machine:
-    """What is committed is handed to one function, what a snapshot holds to another."""
+    """A state machine that forwards committed entries and snapshots to callbacks."""
 
     def __init__(
         self, apply: Callable[[dict[str, Any]], object] | None, restore: Callable[[Any], object] | None
@@ -92,7 +92,7 @@ class _Machine:
             self._apply(deepcopy(entry.data))
 
     def read(self, context: Any) -> None:
-        """Nobody asks this way."""
+        """Do nothing: the manager issues no ReadIndex requests."""
 
     def restore(self, snapshot: Snapshot) -> None:
         if self._restore is not None:
@@ -100,25 +100,46 @@ class _Machine:
 
 
 class ConsensusManager:
-    """A member of a Raft cluster: alone its own majority, otherwise nothing without the others.
+    """A member of a Raft cluster that replicates a log of dictionaries.
 
-    peers     : ids of the other members; none by default
-    send      : called with each message for another member, outside the manager's lock; if it raises, that message
-                is lost
-    transport : the same with the cluster's name around each message; one of the two, or none: then messages are
-                lost, as on a network that is down
-    store     : where log, term and vote are kept; in memory by default. One that fails or lies stops the member,
-                and MemberStopped says why
-    apply     : called with a copy of each entry as it is committed, in order, each once. What it appends itself comes
-                after that. If it raises, the member stops, and MemberStopped says why
-    restore   : called with a copy of what `compact` was given, here or at the leader, in place of the entries that
-                stands for
-    cluster   : messages of a cluster of another name are refused
-    seed      : for the election timeout, 5 to 10 s
-    config    : the member's switches, in place of plain Raft's with that seed
-    snapshot_every : so many entries after the last snapshot the log is compacted, and half as many stay for members
-                that lag behind. Without `apply` that is done by itself, as nobody but the log makes anything of its
-                entries; else whoever keeps what they made calls `compact`
+    Without peers, the member is its own majority. With peers, it makes progress only as part of a majority.
+
+    Parameters
+    ----------
+    node_id : str
+        The ID of this member.
+    peers : iterable of str, default ()
+        The IDs of the other members.
+    send : callable, optional
+        Called with each outgoing `Message`, outside the manager's lock. If it raises, the message is lost.
+    transport : TransportPort, optional
+        An alternative to `send` that receives each message in an `Envelope` with the cluster name. Without either,
+        all outgoing messages are lost.
+    store : LogStorePort, optional
+        Storage for the log, term and vote. Defaults to memory. If it fails or is inconsistent, the member stops and
+        raises `MemberStopped` with the reason.
+    apply : callable, optional
+        Called with a copy of each committed entry, in order, exactly once. Entries that it appends are processed
+        after it returns. If it raises, the member stops and raises `MemberStopped` with the reason.
+    restore : callable, optional
+        Called with a copy of the snapshot data from `compact`, on this member or the leader, in place of the entries
+        that the snapshot covers.
+    cluster : str, default "k8slab"
+        The cluster name. Messages from other clusters are rejected.
+    clock : TimePort, optional
+        The time source. Defaults to the system clock.
+    seed : int, default 0
+        Seed for the election timeout, which is 5 to 10 s. Ignored if `config` is given.
+    config : RaftConfig, optional
+        Protocol options. Defaults to basic Raft without no-op entries or proposal forwarding.
+    snapshot_every : int, default 10000
+        Number of applied entries between snapshots. Compaction retains half as many for lagging followers. It is
+        automatic without `apply`; otherwise the owner of the applied state must call `compact`.
+
+    Raises
+    ------
+    InputError
+        If both `send` and `transport` are given, a peer is listed twice, or `snapshot_every` is less than 1.
     """
 
     def __init__(
@@ -138,16 +159,16 @@ class ConsensusManager:
         snapshot_every: int = SNAPSHOT_EVERY,
     ) -> None:
         if send is not None and transport is not None:
-            raise InputError("messages can go to one place: give send or transport, not both")
+            raise InputError("send and transport are mutually exclusive: pass one of them, not both")
         check_integer(snapshot_every, "snapshot_every", 1)
         self._snapshot_every = snapshot_every
         self._alone_with_log = apply is None
-        # The log holds the caller's entries alone, hence no entry at an election.
+        # Disable the no-op entry, so that the log contains only the caller's entries.
         plain = RaftConfig(election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed)
         self._outbox = _Outbox(transport, send)
         self._node = RaftNode(
             node_id,
-            # That it counts itself among the others is no mistake; that it counts one of them twice is.
+            # `peers` may include this member. Any other duplicate is an error.
             [node_id, *(peer for peer in peers if peer != node_id)],
             cluster=cluster,
             store=store if store is not None else MemoryLogStore(),
@@ -164,9 +185,13 @@ class ConsensusManager:
         self._loop = BackgroundLoop(self.tick, ELECTION_TIMEOUT_S / ELECTION_TICKS, "k8slab-raft")
 
     def get_raft_state(self) -> RaftState:
-        """A snapshot; the log's dicts are copies, in order, with `term` and `index` added.
+        """Return a copy of this member's state.
 
-        Entries that were compacted are in it no more.
+        Returns
+        -------
+        RaftState
+            The state. Its log has a copy of each entry in order, with "term" and "index" added. Compacted entries are
+            omitted.
         """
         with self._lock:
             raft = self._raft
@@ -180,7 +205,7 @@ class ConsensusManager:
                 log=[
                     {"term": entry.term, "index": entry.index, **deepcopy(entry.data or {})}
                     for entry in raft.log.entries
-                    if entry.data is not None  # a new leader's own
+                    if entry.data is not None  # Skip no-op entries.
                 ],
                 votes_received={member for member, granted in raft.tracker.votes.items() if granted},
                 election_timeout=ELECTION_TIMEOUT_S,
@@ -189,25 +214,34 @@ class ConsensusManager:
 
     @property
     def member_id(self) -> str:
-        """This member's name."""
+        """The ID of this member."""
         return self._raft.member_id
 
     @property
     def leader(self) -> str:
-        """Who leads as far as this member knows, "" if it knows of nobody."""
+        """The ID of the leader known to this member, or "" if there is none."""
         return self._raft.leader
 
     @property
     def standing(self) -> tuple[ConsensusRole, int]:
-        """This member's role and term."""
+        """The role and the term of this member."""
         with self._lock:
             return _ROLES[self._raft.role], self._raft.term
 
     def settled_term(self, wait_s: float) -> int:
-        """The term in which this member leads and has applied all of its log, an entry of that term with it.
+        """Wait until this leader has applied its whole log, including an entry of its term.
 
-        0 if it doesn't lead, or that isn't so within `wait_s`. Whoever decides then knows all that was decided
-        (Raft §8: what is committed is known once an entry of the own term is).
+        Only then does a leader know all committed entries (Raft §8).
+
+        Parameters
+        ----------
+        wait_s : float
+            The maximum time to wait, in seconds.
+
+        Returns
+        -------
+        int
+            The current term, or 0 if this member is not the leader or the wait timed out.
         """
         raft = self._raft
 
@@ -220,9 +254,22 @@ class ConsensusManager:
             return raft.term if raft.role == "leader" and settled() else 0
 
     def propose_and_wait(self, entry: dict[str, Any], term: int, wait_s: float) -> bool:
-        """Append a copy of the entry if this member leads in this term; whether its place is applied in time.
+        """Propose a copy of an entry, and wait until its log index is applied.
 
-        What is applied there is this entry, unless the lead was lost meanwhile.
+        Parameters
+        ----------
+        entry : dict
+            The entry to append.
+        term : int
+            The entry is proposed only if this member is the leader in this term.
+        wait_s : float
+            The maximum time to wait, in seconds.
+
+        Returns
+        -------
+        bool
+            Whether the index was applied in time. If leadership was lost, a different entry may have been applied
+            there.
         """
         raft = self._raft
 
@@ -238,24 +285,38 @@ class ConsensusManager:
             return raft.log.applied >= index
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
-        """Append a copy of the entry; False unless this member leads.
+        """Propose a copy of an entry without waiting for the commit.
 
-        True says that it is in the leader's log. It is decided when commit_index has
-        reached it: in a cluster of one at once, else when most members have it.
+        Parameters
+        ----------
+        entry : dict
+            The entry to append.
+
+        Returns
+        -------
+        bool
+            True if the entry is in the leader's log, and False if this member is not the leader. The entry is committed
+            when `commit_index` reaches it: at once in a single-member cluster, and otherwise once a majority has it.
         """
         return self._do(lambda: self._node.propose(deepcopy(entry)))
 
     def send_heartbeats(self) -> None:
-        """If this member leads, tell each follower that it lives; those that lack entries get them on answering."""
+        """Send heartbeats if leader. Followers that respond receive any missing entries."""
         self._do(self._node.heartbeat)
 
     def compact(self, take: Callable[[], Any]) -> bool:
-        """If that is due, let a snapshot stand for what was applied; whether it does.
+        """Take a snapshot and compact the log, if a snapshot is due.
 
-        take : gives what the applied entries made, for `restore`; None if it can't say so now. Nothing is applied
-               while it is called
+        Parameters
+        ----------
+        take : callable
+            Returns the applied state in the form that `restore` accepts, or None if it is not available now. No entry
+            is applied during the call.
 
-        False from within `apply`, where an entry is half applied: call it after that.
+        Returns
+        -------
+        bool
+            Whether a snapshot was taken. Always False inside `apply`, where an entry is only partly applied.
         """
         return self._do(lambda: self._compact(take))
 
@@ -271,42 +332,59 @@ class ConsensusManager:
         return True
 
     def conduct_election(self) -> None:
-        """Stand for election now: alone it wins at once, else it is a candidate until most have voted for it."""
+        """Start an election. A sole member wins at once; others need a majority of votes."""
         self._do(self._node.campaign)
 
     def tick(self) -> None:
-        """Let half a second of the protocol's time pass."""
+        """Advance the protocol clock by one tick, which represents half a second."""
         self._do(self._node.tick)
 
     def pass_time(self) -> None:
-        """tick() if half a second has passed by the clock since the last one; a longer sleep isn't made up for."""
+        """Call `tick` once if half a second has elapsed on the clock. Missed ticks are skipped."""
         now_ns = self._clock.now()
         if now_ns - self._ticked_ns >= ELECTION_TIMEOUT_S / ELECTION_TICKS * SECOND_NS:
             self._ticked_ns = now_ns
             self.tick()
 
     def receive(self, message: Message | Envelope) -> None:
-        """Take a message from another member; ForeignMessage for one of another cluster, or of no member."""
+        """Process a message from another member.
+
+        Parameters
+        ----------
+        message : Message or Envelope
+            The message. A bare `Message` is assumed to belong to this cluster.
+
+        Raises
+        ------
+        ForeignMessage
+            If the message has the wrong cluster or recipient, or comes from a non-member.
+        """
         envelope = message if isinstance(message, Envelope) else Envelope(self._node.cluster, message)
         self._do(lambda: self._step(envelope))
 
     def join(self, network: NetworkPort) -> None:
-        """Hear the other members through this network, and be heard, until stop()."""
+        """Send and receive messages through a network until `stop` is called.
+
+        Parameters
+        ----------
+        network : NetworkPort
+            The network that connects the members.
+        """
         self._line = self._outbox.transport = network.join(self.member_id, self.receive)
 
     def start_consensus_protocol(self) -> None:
-        """Take part: alone, stand for election now, as there is nobody to wait for; else tick in a daemon thread."""
+        """Start ticking in a daemon thread. Without peers, become leader at once."""
         if self._raft.peers:
             self._loop.start()
         else:
             self.conduct_election()
 
     def stop(self) -> None:
-        """Take no part any more; returns when the thread has ended."""
+        """Stop participating, and wait for the background thread to end."""
         self._loop.stop()
         with self._lock:
             if self._raft.peers:
-                # It would hear of no newer leader.
+                # Step down, because a stopped member would never learn of a newer leader.
                 self._raft.become_follower(self._raft.term, NOBODY)
         if self._line is not None:
             self._line.leave()
@@ -318,10 +396,10 @@ class ConsensusManager:
             self._heartbeat_ns = self._clock.now()
 
     def _do(self, event: Callable[[], Result]) -> Result:
-        """Let the member act, then send what it has to say."""
+        """Run `event` under the lock, then send the resulting messages outside it."""
         with self._lock:
             if self._node.working:
-                return event()  # from within `apply`: whoever let the member act sends
+                return event()  # Reentrant call from `apply`: the outer call sends the messages.
             ran = not self._node.stopped
             try:
                 result = event()
@@ -329,7 +407,7 @@ class ConsensusManager:
                     self._compact(dict)
             except MemberStopped as stopped:
                 if ran:
-                    # Whoever hears of it may be the network, or nobody.
+                    # Log the error, because the caller may be a network thread that discards it.
                     _LOG.error("%s", stopped)
                 self._loop.end()
                 raise

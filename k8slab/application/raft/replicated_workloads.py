@@ -1,4 +1,4 @@
-"""Workloads of which several facades keep the same list: what there is to be is decided for all of them."""
+"""A workload controller whose desired state is replicated to all members through Raft."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from k8slab.application.workloads.controller import WorkloadController, Workload
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, IntentPort
 from k8slab.domain.replicas import replicate
 
-# Of the pods that there are only whoever leads keeps count, and reads it off the state when it begins to.
+# The controller attributes included in snapshots. Only the leader tracks the existing pods, and a new leader rebuilds
+# that from the cluster state.
 _MEMORY: Final = (
     "_daemons", "_failed", "_made", "_numbered", "_numbers", "_pods", "_replicas", "_specs", "_starts", "_succeeded",
     "_dropped", "_journal_start",
@@ -16,9 +17,10 @@ _MEMORY: Final = (
 
 
 class ReplicatedWorkloads(WorkloadController):
-    """A WorkloadController whose workloads and scales are intents; the pods that it makes of them are the state's.
+    """A `WorkloadController` whose `add` and `scale` are replicated commands.
 
-    The log says in which order workloads came, so each has the same number for every member.
+    The log orders the workloads, so each has the same number on every member. Their pods are replicated as part of the
+    cluster state.
     """
 
     def __init__(self, state: ClusterStatePort, sink: EventSinkPort, intents: IntentPort) -> None:
@@ -29,11 +31,11 @@ class ReplicatedWorkloads(WorkloadController):
         replicate(self, "workloads", intents, memory=_MEMORY)
 
     def add(self, spec: WorkloadSpec) -> int:
-        """One more workload, everywhere."""
+        """Add a workload on all members and return its number."""
         owner: int = self._intents.decide("deploy", spec)
         return owner
 
     def scale(self, owner: int, replicas: int) -> None:
-        """Ask for another number of pods, everywhere; what is so already needs no decision."""
+        """Set the replica count on all members. An unchanged count proposes no command."""
         if self.replicas(owner) != replicas:
             self._intents.decide("scale", owner, replicas)

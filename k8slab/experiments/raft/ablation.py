@@ -1,9 +1,8 @@
-"""What PreVote and CheckQuorum buy under loss, broken links and drifting clocks: elections with and without them.
+"""Ablation of PreVote and CheckQuorum under message loss, faulty links and clock drift.
 
-The thesis describes both (§9.6, §6.2) and measures neither; nobody has published the ablation. The switches
-are etcd's: that members who hear a leader ignore candidates, and refuse pre-votes, comes with CheckQuorum. Clusters
-are played by the compiled model of elections, which a test holds against the object core under the
-same loss.
+The thesis describes both extensions (§9.6, §6.2) but measures neither. As in etcd, CheckQuorum includes leader
+stickiness: a member in contact with a leader ignores vote and pre-vote requests. Trials use the compiled election
+model, which a test compares with the `Raft` core under the same loss rate.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from k8slab.simulation.raft.elections import Elections, ElectionSetup, run_elect
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-# Switches -> pre_vote, check_quorum.
+# Configuration name -> (pre_vote, check_quorum).
 SWITCHES: Final = {
     "neither": (False, False),
     "pre-vote": (True, False),
@@ -31,7 +30,7 @@ SWITCHES: Final = {
     "both": (True, True),
 }
 METRICS: Final = ("unserved_percent", "leaders_per_minute", "candidacies_per_minute")
-# Messages that a drifting clock must be seen against: without loss, the fastest clock leads in peace.
+# Loss rate of the clock drift condition. Without loss, the fastest clock wins once and drift has no effect.
 _DRIFT_LOSS: Final = 0.1
 Matrix = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -41,26 +40,26 @@ def _loss(members: int, level: float) -> dict[str, Any]:
 
 
 def _deaf(members: int, level: float) -> dict[str, Any]:
-    """The last member loses this share of what it is sent; what it sends arrives."""
+    """Drop this fraction of the last member's inbound messages. Its outbound messages are unaffected."""
     loss: Matrix = np.zeros((members, members))
     loss[:, -1] = level
     return {"loss": loss}
 
 
 def _cut_link(members: int, level: float) -> dict[str, Any]:
-    """Between the first and the last member, both ways, this share of messages is lost."""
+    """Drop this fraction of the messages between the first and the last member, in both directions."""
     loss: Matrix = np.zeros((members, members))
     loss[0, -1] = loss[-1, 0] = level
     return {"loss": loss}
 
 
 def _drift(members: int, level: float) -> dict[str, Any]:
-    """Clocks from this much too fast to this much too slow, evenly spread."""
+    """Spread the clock rates evenly from `1 - level` to `1 + level`."""
     rates = np.linspace(1 - level, 1 + level, members)
     return {"loss": _DRIFT_LOSS, "clock_rate": tuple(float(rate) for rate in rates)}
 
 
-# Condition -> how a level of it, a share from 0 to 1, is set up.
+# Condition name -> function that maps a level from 0 to 1 to `ElectionSetup` fields.
 CONDITIONS: Final[dict[str, Callable[[int, float], dict[str, Any]]]] = {
     "loss": _loss,
     "deaf member": _deaf,
@@ -77,9 +76,16 @@ LEVELS: Final[dict[str, tuple[float, ...]]] = {
 
 @dataclass(frozen=True, eq=False)
 class Ablation:
-    """What a condition does to clusters with and without the switches.
+    """The result of `ablate_elections`.
 
-    frame : one row a level, set of switches and metric; `frames.describe("raft.ablation")` tells of the columns
+    Parameters
+    ----------
+    condition : str
+        The fault condition that was varied.
+    setup : ElectionSetup
+        The base cluster.
+    frame : pandas.DataFrame
+        One row per level, configuration and metric. `frames.describe("raft.ablation")` documents the columns.
     """
 
     condition: str
@@ -87,7 +93,29 @@ class Ablation:
     frame: pd.DataFrame
 
     def value(self, metric: str, switches: str, level: float) -> tuple[float, float, float]:
-        """(mean, low, high) of a metric; level as it was asked for, a share."""
+        """Return the mean of a metric and its 95% confidence interval.
+
+        Parameters
+        ----------
+        metric : {"unserved_percent", "leaders_per_minute", "candidacies_per_minute"}
+            The percentage of time without a usable leader, the rate of elections won, or the rate of elections started.
+        switches : {"neither", "pre-vote", "check-quorum", "both"}
+            The enabled extensions.
+        level : float
+            One of the simulated levels, from 0 to 1.
+
+        Returns
+        -------
+        mean, low, high : float
+            The mean over the trials, and the bounds of its bootstrap interval.
+
+        Raises
+        ------
+        UnknownName
+            If `metric` or `switches` is unknown.
+        InputError
+            If `level` was not simulated.
+        """
         if metric not in METRICS:
             raise UnknownName("metric", metric, METRICS)
         if switches not in SWITCHES:
@@ -96,12 +124,30 @@ class Ablation:
         row = rows[np.isclose(rows["level_percent"], 100 * level)]
         if row.empty:
             known = ", ".join(f"{percent / 100:g}" for percent in rows["level_percent"])
-            raise InputError(f"level={level:g} was not played; known: {known}")
+            raise InputError(f"level={level:g} was not simulated; known: {known}")
         mean, low, high = row[["mean", "low", "high"]].iloc[0]
         return float(mean), float(low), float(high)
 
     def plot(self, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
-        """A line a set of switches over the levels, with the means' intervals."""
+        """Plot a metric against the level, with one line and 95% confidence band per configuration.
+
+        Parameters
+        ----------
+        metric : str, default "unserved_percent"
+            A metric that `value` accepts.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. Defaults to a new figure.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+
+        Raises
+        ------
+        UnknownName
+            If `metric` is unknown.
+        """
         from k8slab.analysis.raft.plots import ablation_plot
 
         return ablation_plot(self, metric, ax=ax)
@@ -110,7 +156,7 @@ class Ablation:
         table = self.frame[self.frame["metric"] == METRICS[0]].pivot_table(
             index="level_percent", columns="switches", values="mean", sort=False
         )
-        return f"<p>{self.condition}: time without a usable leader, %</p>{table.round(2).to_html()}"
+        return f"<p>{self.condition}: time without a usable leader (%)</p>{table.round(2).to_html()}"
 
 
 def ablate_elections(
@@ -123,14 +169,41 @@ def ablate_elections(
     seed: int = 0,
     progress: bool = True,
 ) -> Ablation:
-    """Play clusters under a condition at several levels, with and without PreVote and CheckQuorum.
+    """Simulate a fault at several levels, with and without PreVote and CheckQuorum.
 
-    condition : loss (of every message), deaf member (it loses what it is sent), cut link (between two
-                members), clock drift (clocks from too fast to too slow, with 10 % loss)
-    levels    : shares from 0 to 1
-    setup     : the cluster; the condition sets its loss or clocks, and the switches are set in turn
-    trials    : clusters a point, the same dice for all switches; minutes of virtual time each
+    Parameters
+    ----------
+    condition : {"loss", "deaf member", "cut link", "clock drift"}
+        The fault: loss on all links, loss of one member's inbound messages, loss on the link between two members, or
+        clock rates spread evenly around the true rate, with 10% loss on all links.
+    levels : iterable of float, optional
+        Loss rates from 0 to 1, or maximum relative drifts from 0 to 0.99. Defaults to a grid for the condition.
+    setup : ElectionSetup, optional
+        The base cluster, with times in ms. The experiment overrides its loss, `pre_vote`, `check_quorum` and, for
+        drift, its clock rates. Defaults to five members with 150-300 ms timeouts, 50 ms heartbeats and 1-5 ms delays.
+    trials : int, default 200
+        Trials per level and configuration, at least 2. All configurations use the same random seeds.
+    minutes : float, default 1.0
+        Simulated duration of each trial, in minutes.
+    seed : int, default 0
+        The random seed.
+    progress : bool, default True
+        Whether to show a progress bar.
 
+    Returns
+    -------
+    Ablation
+        The mean and confidence interval of each metric.
+
+    Raises
+    ------
+    UnknownName
+        If `condition` is unknown.
+    InputError
+        If `levels`, `trials` or `minutes` is out of range.
+
+    Examples
+    --------
     >>> ablation = ablate_elections("loss", [0.0, 0.3], trials=20, minutes=0.2, progress=False)
     >>> ablation.value("leaders_per_minute", "both", 0.3) < ablation.value("leaders_per_minute", "neither", 0.3)
     True
@@ -140,9 +213,9 @@ def ablate_elections(
     chosen = [float(level) for level in (LEVELS[condition] if levels is None else levels)]
     most = 1.0 if condition != "clock drift" else 0.99
     if not chosen or not all(0.0 <= level <= most for level in chosen):
-        raise InputError(f"levels={chosen}: wanted one or more from 0 to {most:g}")
+        raise InputError(f"levels={chosen}: expected one or more values from 0 to {most:g}")
     if trials < 2 or minutes <= 0.0:
-        raise InputError(f"trials={trials}, minutes={minutes}: wanted two trials or more, and a time to play")
+        raise InputError(f"trials={trials}, minutes={minutes}: expected at least two trials and minutes > 0")
     base = setup if setup is not None else DEFAULT
     rows: list[tuple[Any, ...]] = []
     with progress_bar(f"elections: {condition}", len(chosen) * len(SWITCHES), show=progress) as bar:
@@ -159,7 +232,7 @@ def ablate_elections(
     return Ablation(condition, base, pd.DataFrame(rows, columns=columns))
 
 
-# etcd's timings in ticks of 10 ms by tenths: heartbeats thrice in the least patience; a local network.
+# A local network with three heartbeats per minimum election timeout, and etcd's timer reset on a new term.
 DEFAULT: Final = ElectionSetup(timeout=(150.0, 300.0), heartbeat=50.0, delay=(1.0, 5.0), patient_on_new_term=True)
 
 

@@ -1,4 +1,4 @@
-"""Thousands of random fault schedules against the Raft core: what a change to it must survive."""
+"""Soak test of the Raft core with thousands of random fault schedules."""
 
 from __future__ import annotations
 
@@ -12,16 +12,18 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.limits import TRIALS
 from k8slab.simulation.raft.lab import RaftLab
 
-# About half a second of work: short enough for the bar to move and for Ctrl-C to be prompt.
+# Schedules per task: about half a second of work, which keeps the progress bar and Ctrl-C responsive.
 _BLOCK: Final = 20
 
 
 @dataclass(frozen=True)
 class BrokenRule:
-    """A schedule in which a rule was broken.
+    """A schedule that violated a rule.
 
-    seed     : of the schedule: random_schedule(seed) under random_switches(seed)
-    shortest : the actions that are left of it when all are gone without which the rule still breaks
+    seed     : reproduces the run, as `random_schedule(seed)` with `random_switches(seed)`
+    rule     : the name of the rule, as in `Violation`
+    text     : a description of the violation
+    shortest : the actions of the minimized schedule
     """
 
     seed: int
@@ -32,14 +34,27 @@ class BrokenRule:
 
 @dataclass(frozen=True)
 class Soak:
-    """What came of many schedules, each a function of its seed.
+    """The totals of a soak test. Results can be combined with `+`.
 
-    events     : messages, ticks, crashes and so on, with every invariant looked at after each
-    commits    : entries applied, each member's own
-    elections  : leaders elected
-    operations : requests of clients, each history judged linearizable or not
-    helped     : schedules after which nobody could be elected until an operator handed over a snapshot: what changes
-                 of membership that count once they are applied can come to
+    Parameters
+    ----------
+    first_seed : int
+        The seed of the first schedule.
+    schedules : int
+        Number of schedules run.
+    events : int
+        Number of simulated events, such as messages, ticks and crashes. The invariants are checked after each.
+    commits : int
+        Number of entries applied, summed over all members.
+    elections : int
+        Number of leaders elected.
+    operations : int
+        Number of client requests checked for linearizability.
+    helped : int
+        Number of schedules in which a simulated operator had to install snapshots before a leader could be elected.
+        This can happen because membership changes take effect only when they are applied.
+    broken : tuple of BrokenRule
+        The violations, each with its seed and a minimized list of actions.
     """
 
     first_seed: int
@@ -53,7 +68,7 @@ class Soak:
 
     @property
     def ok(self) -> bool:
-        """Whether there was something to play and no rule was broken."""
+        """Whether at least one schedule ran and no rule was violated."""
         return self.schedules > 0 and not self.broken
 
     def __add__(self, other: Soak) -> Soak:
@@ -63,7 +78,7 @@ class Soak:
     def __str__(self) -> str:
         return (
             f"{self.schedules:,} schedules, {len(self.broken):,} violations: {self.events:,} events, "
-            f"{self.elections:,} elections, {self.commits:,} entries applied, {self.operations:,} requests judged"
+            f"{self.elections:,} elections, {self.commits:,} entries applied, {self.operations:,} requests checked"
             f"{f'; {self.helped:,} needed an operator' if self.helped else ''}"
         )
 
@@ -71,7 +86,7 @@ class Soak:
         rows = "".join(
             f"<tr><td>{one.seed}</td><td>{escape(one.rule)}</td><td>{escape(one.text)}</td></tr>" for one in self.broken
         )
-        table = f"<table><tr><th>seed</th><th>rule</th><th>what happened</th></tr>{rows}</table>" if rows else ""
+        table = f"<table><tr><th>seed</th><th>rule</th><th>description</th></tr>{rows}</table>" if rows else ""
         return f"<p>{escape(str(self))}</p>{table}"
 
 
@@ -79,17 +94,38 @@ _SUMS: Final = ("schedules", "events", "commits", "elections", "operations", "he
 
 
 def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = None, progress: bool = True) -> Soak:
-    """Play random fault schedules of the seeds from `seed` on, with every invariant watched.
+    """Run random fault schedules, and check safety, liveness and linearizability in each.
 
-    workers : processes; None for one a core, once it has lasted some seconds
+    Parameters
+    ----------
+    schedules : int, default 10000
+        Number of schedules.
+    seed : int, default 0
+        The seed of the first schedule. The others use consecutive seeds.
+    workers : int, optional
+        Number of processes. By default, one per core is started once the test has run for a few seconds.
+    progress : bool, default True
+        Whether to show a progress bar.
 
-    Raises Interrupted on Ctrl-C, with what was played as `partial`.
+    Returns
+    -------
+    Soak
+        The totals and any violations.
 
+    Raises
+    ------
+    InputError
+        If `schedules` or `seed` is out of range.
+    Interrupted
+        On Ctrl-C. Its `partial` attribute holds the totals of the completed schedules.
+
+    Examples
+    --------
     >>> soak_raft(5, workers=1).ok
     True
     """
     if schedules < 1 or seed < 0:
-        raise InputError(f"schedules={schedules}, seed={seed}: wanted one schedule or more, and a seed of 0 or more")
+        raise InputError(f"schedules={schedules}, seed={seed}: expected schedules >= 1 and seed >= 0")
     TRIALS.check(schedules, "schedules")
     blocks = [range(first, min(first + _BLOCK, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK)]
     total = Soak(seed, 0, 0, 0, 0, 0, 0, ())
@@ -102,12 +138,12 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
             stopped = Interrupted(f"interrupted after {total.schedules:,} of {schedules:,} schedules: {total}")
             stopped.partial = total
             raise stopped from None
-    assert total.schedules == schedules, f"{total.schedules} of {schedules} schedules were played"
+    assert total.schedules == schedules, f"{total.schedules} of {schedules} schedules were run"
     return total
 
 
 def play_block(seeds: range) -> Soak:
-    """The schedules of these seeds."""
+    """Run the random schedules of these seeds, and minimize any that fail."""
     events = commits = elections = operations = helped = 0
     broken = []
     lab = RaftLab()

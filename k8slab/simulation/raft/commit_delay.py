@@ -1,4 +1,4 @@
-"""Control loops whose turns take effect when the store has committed them."""
+"""Delays each controller run until the simulated store has committed it."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from k8slab.simulation.raft.store import Store, StoreRun
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
-# What is noticed is heard without the store; what is done about it goes through it.
+# The first controller rank that writes through the store. Earlier ranks bypass it.
 FIRST_WRITER: Final = Rank.NODE_LIFECYCLE
 
 
 @dataclass
 class Commits:
-    """Every turn that wrote something, as columns, and the store that took it."""
+    """A columnar record of the controller runs that wrote to the store, and the store itself."""
 
     run: StoreRun
     asked_ns: list[int] = field(default_factory=list)
@@ -30,9 +30,9 @@ class Commits:
 
 
 class Committed:
-    """A control loop that is asked as it would be, and has its turn when that is committed.
+    """A controller wrapper that starts a commit when the controller is due and runs it on completion.
 
-    A turn that wrote nothing is not told.
+    Runs that write nothing are not recorded.
     """
 
     def __init__(self, loop: ControllerPort, state: ClusterStatePort, commits: Commits) -> None:
@@ -68,11 +68,11 @@ class Committed:
 
 
 def build_store(world: World, store: Store) -> None:
-    """Put a store between a world's loops and its state; call it when all loops are there."""
+    """Route the writes of a world's controllers through a store. Call it after adding all controllers."""
     streams = world.streams
     run = StoreRun(store, world.until_ns, streams.generator("store/faults"), streams.generator("store/latencies"))
     commits = Commits(run)
     world.calendar.wrap(lambda loop: Committed(loop, world.state, commits) if loop.rank >= FIRST_WRITER else loop)
-    # What is lived through at a stretch binds pods in the instant they come.
+    # Disable fast-forwarding, which binds pods on arrival and would skip the commit delay.
     world.calendar.leaper = None
     world.parts["store"] = commits

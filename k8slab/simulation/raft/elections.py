@@ -1,8 +1,7 @@
-"""Raft elections by the ten thousand: what a cluster is like, and how long it is without a leader.
+"""Monte Carlo simulation of Raft leader elections, and closed-form estimates.
 
-The published measurements are three setups away: `after_crash` for figure 16 of the extended
-Raft paper (thesis fig. 9.8), `wide_area` for the thesis' simulations (fig. 9.9, 9.10), `split_votes`
-for its formulas (§9.3).
+Three presets reproduce published results: `after_crash` for figure 16 of the extended Raft paper (thesis figure
+9.8), `wide_area` for thesis figures 9.9 and 9.10, and `split_votes` for the formulas of thesis §9.3.
 """
 
 from __future__ import annotations
@@ -28,29 +27,55 @@ _UNTIL: Final = {
     "heard": kernels.UNTIL_HEARD,
     "horizon": kernels.UNTIL_HORIZON,
 }
-# Far beyond any election that is of interest; members that never differ would go on for ever.
+# Far longer than any election of interest. Without a limit, members with identical timeouts would run forever.
 HORIZON_MS: Final = 100_000.0
 
 
 @dataclass(frozen=True)
 class ElectionSetup:
-    """A cluster and its network; times in ms, or in any unit, the same one throughout.
+    """The cluster and network of an election experiment.
 
-    members        : how many, dead ones too: they count for the majority
-    dead           : so many are down from the start; after a crash the leader is one of them
-    timeout        : a member's patience, uniform between the two
-    heartbeat      : between a leader's heartbeats; None for half the least patience
-    delay          : one way, uniform between the two
-    loss           : probability that a message is lost; a number, or one a pair [source, target]
-    clock_rate     : how much longer than true time a member's clock takes, one a member; None for true clocks
-    log_rank       : a member votes for candidates of its rank or a higher one; None for equal logs
-    candidate_disk : a candidate's write before it asks for votes
-    voter_disk     : a voter's write before it answers
-    jitter         : added to patience at each use, uniform from 0 to this
-    pre_vote, check_quorum : the core's switches
-    patient_on_new_term    : a newer term restarts the timer, as in the core
-    election_entry : a new leader begins with an entry (Raft §8), and who lacks it gets no vote of those who have it,
-                     whatever their ranks; as in the core
+    Times are in milliseconds, or in any other unit that is used throughout.
+
+    Parameters
+    ----------
+    members : int, default 5
+        Cluster size, from 1 to 63. Failed members are included, because they count toward the quorum size.
+    dead : int, default 0
+        Number of members that are down from the start, including a crashed leader.
+    timeout : tuple of float, default (150.0, 300.0)
+        Range of the uniformly distributed election timeout.
+    heartbeat : float, optional
+        Heartbeat interval. Defaults to half the minimum election timeout.
+    delay : tuple of float, default (0.5, 1.5)
+        Range of the uniformly distributed one-way network delay.
+    loss : float or ndarray of shape (members, members), default 0.0
+        Probability that a message is lost. An array is indexed by [source, target].
+    clock_rate : tuple of float, optional
+        Factor by which each member's timers are stretched; above 1 is a slow clock. Defaults to exact clocks.
+    log_rank : tuple of int, optional
+        How up to date each member's log is. A member votes only for candidates of equal or higher rank. Defaults to
+        identical logs.
+    candidate_disk : float, default 0.0
+        Duration of a candidate's disk write before it requests votes.
+    voter_disk : float, default 0.0
+        Duration of a voter's disk write before it responds.
+    jitter : float, default 0.0
+        Maximum of a uniform random delay that is added whenever an election timer starts.
+    pre_vote : bool, default False
+        Enable PreVote, as in `RaftConfig`.
+    check_quorum : bool, default False
+        Enable CheckQuorum and leader stickiness, as in `RaftConfig`.
+    patient_on_new_term : bool, default False
+        Reset the election timer on seeing a higher term, as `Raft` and etcd-raft do.
+    election_entry : bool, default True
+        A new leader appends a no-op entry (Raft §8), as in `Raft`. Members that have the entry do not vote for
+        candidates that lack it, regardless of `log_rank`.
+
+    Raises
+    ------
+    InputError
+        If a value is out of range, or a per-member tuple has the wrong length.
     """
 
     members: int = 5
@@ -71,24 +96,24 @@ class ElectionSetup:
 
     def __post_init__(self) -> None:
         if not 1 <= self.members <= 63 or not 0 <= self.dead < self.members:
-            raise InputError(f"members={self.members}, dead={self.dead}: wanted 1 to 63 members, and one alive")
+            raise InputError(f"members={self.members}, dead={self.dead}: expected 1 to 63 members, at least one alive")
         for what, (low, high) in (("timeout", self.timeout), ("delay", self.delay)):
             if not 0.0 <= low <= high < np.inf:
-                raise InputError(f"{what}=({low}, {high}): wanted 0 <= low <= high, both finite")
+                raise InputError(f"{what}=({low}, {high}): expected 0 <= low <= high, both finite")
         if self.timeout[0] <= 0.0 or self._heartbeat <= 0.0:
-            raise InputError("patience and the time between heartbeats must be more than 0")
+            raise InputError("the election timeout and the heartbeat interval must be greater than 0")
         for name, given in (("clock_rate", self.clock_rate), ("log_rank", self.log_rank)):
             if given is not None and len(given) != self.members:
-                raise InputError(f"{name} names {len(given)} members, but there are {self.members}")
+                raise InputError(f"{name} has {len(given)} values: expected one per member, {self.members}")
         if np.any(np.asarray(self.loss) < 0.0) or np.any(np.asarray(self.loss) > 1.0):
-            raise InputError("loss is a probability: from 0 to 1")
+            raise InputError("loss is out of range: expected a probability from 0 to 1")
 
     @property
     def _heartbeat(self) -> float:
         return self.timeout[0] / 2 if self.heartbeat is None else self.heartbeat
 
     def model(self) -> kernels.ElectionModel:
-        """The arrays that the kernel wants."""
+        """Return this setup as input for the compiled election kernel."""
         n = self.members
         links = np.empty((n, n), dtype=kernels.LINK)
         links["delay_low"], links["delay_high"] = self.delay
@@ -96,7 +121,7 @@ class ElectionSetup:
         members = np.empty(n, dtype=kernels.MEMBER)
         members["rate"] = self.clock_rate or 1.0
         members["rank"] = np.subtract(self.log_rank, max(self.log_rank)) if self.log_rank else 0
-        # The lowest are dead: with ranks that rise, those that could win stay.
+        # The lowest-numbered members are down, so with increasing ranks the electable members stay up.
         members["alive"] = np.arange(n) >= self.dead
         return kernels.ElectionModel(
             links=links,
@@ -116,13 +141,24 @@ class ElectionSetup:
 
 @dataclass(frozen=True, eq=False)
 class Elections:
-    """What came of the trials, one value each.
+    """The result of `run_elections`. Each array has one value per trial.
 
-    time         : when it was over; inf if not within the horizon
-    term         : of the last leader, 0 without
-    served_share : share of the time in which a leader had a majority in its term
-    candidacies  : terms that were begun
-    leaders      : elections won
+    Parameters
+    ----------
+    setup : ElectionSetup
+        The simulated cluster.
+    seed : int
+        The random seed.
+    time : ndarray of float64
+        Time at which the stop condition was met, in the unit of `setup`. Infinite if the horizon came first.
+    term : ndarray of int64
+        Term of the last leader, or 0 if none was elected.
+    served_share : ndarray of float64
+        Availability: the fraction of time in which a leader had a majority of members in its term.
+    candidacies : ndarray of int64
+        Number of elections started, not counting pre-votes.
+    leaders : ndarray of int64
+        Number of elections won.
     """
 
     setup: ElectionSetup
@@ -134,12 +170,24 @@ class Elections:
     leaders: Integers
 
     def quantile(self, share: float) -> float:
-        """The time within which this share of the trials was over; inf where it was not."""
-        # Without interpolation, which has no answer between a time and never.
+        """Return a quantile of the election time.
+
+        Parameters
+        ----------
+        share : float
+            The fraction of trials, from 0 to 1.
+
+        Returns
+        -------
+        float
+            The time within which that fraction finished. Infinite if fewer trials finished before the horizon.
+        """
+        # Do not interpolate: there is no value between a finite time and infinity.
         return float(np.quantile(self.time, share, method="inverted_cdf"))
 
     @property
     def mean(self) -> float:
+        """The mean election time. Infinite if any trial reached the horizon."""
         return float(self.time.mean())
 
     def __repr__(self) -> str:
@@ -148,15 +196,21 @@ class Elections:
 
     def _repr_html_(self) -> str:
         shares = (0.1, 0.5, 0.9, 0.99)
-        head = "".join(f"<th>{100 * share:g} %</th>" for share in shares)
+        head = "".join(f"<th>p{100 * share:g}</th>" for share in shares)
         cells = "".join(f"<td>{self.quantile(share):,.4g}</td>" for share in shares)
         return (
-            f"<p>{len(self.time):,} elections of {self.setup.members} members, seed {self.seed}: over within</p>"
+            f"<p>Election time: {len(self.time):,} elections, {self.setup.members} members, seed {self.seed}</p>"
             f"<table><tr>{head}<th>mean</th></tr><tr>{cells}<td>{self.mean:,.4g}</td></tr></table>"
         )
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a trial: trial, time, term, served_share, candidacies, leaders."""
+        """Return the results as a table.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per trial, with columns trial, time, term, served_share, candidacies and leaders.
+        """
         import pandas as pd
 
         columns = {name: getattr(self, name) for name in ("time", "term", "served_share", "candidacies", "leaders")}
@@ -172,33 +226,58 @@ def run_elections(
     crash: bool = False,
     horizon: float = HORIZON_MS,
 ) -> Elections:
-    """Play a setup again and again, each trial with its own dice.
+    """Simulate independent election trials, each with its own random stream.
 
-    until   : "elected" when a candidate has a majority; "heard" when all that live have heard it; "horizon"
-    crash   : member 0 has led, and dies at time 0 somewhere in its heartbeat interval; else all timers are fresh
+    Parameters
+    ----------
+    setup : ElectionSetup
+        The cluster and its network.
+    trials : int, default 1000
+        Number of trials.
+    seed : int, default 0
+        The random seed.
+    until : {"elected", "heard", "horizon"}, default "elected"
+        End a trial when a candidate has a majority, when all live members know the leader, or at the horizon.
+    crash : bool, default False
+        If True, member 0 is the leader and crashes at time 0, at a random point of its heartbeat interval. This
+        requires `setup.dead >= 1`. If False, all election timers start at time 0.
+    horizon : float, default 100000.0
+        Maximum duration of a trial, in the unit of `setup`.
 
+    Returns
+    -------
+    Elections
+        The outcome of each trial.
+
+    Raises
+    ------
+    InputError
+        If an argument is out of range.
+
+    Examples
+    --------
     >>> setup = ElectionSetup(members=3, timeout=(150, 300))
     >>> run_elections(setup, trials=100, seed=7).quantile(0.5) < 300
     True
     """
     if until not in _UNTIL:
-        raise InputError(f"until={until!r}: wanted one of {', '.join(_UNTIL)}")
+        raise InputError(f"until={until!r}: expected one of {', '.join(_UNTIL)}")
     if trials < 1 or horizon <= 0.0:
-        raise InputError(f"trials={trials}, horizon={horizon}: wanted one trial at least, and a time to play")
+        raise InputError(f"trials={trials}, horizon={horizon}: expected at least one trial and a positive horizon")
     TRIALS.check(trials, "trials")
     if crash and not setup.dead:
-        raise InputError("crash=True, but dead=0: the leader that dies is one of the dead; wanted dead=1 or more")
+        raise InputError("crash=True, but dead=0: the crashed leader counts as dead; expected dead=1 or more")
     ended, served = np.empty(trials), np.empty(trials)
     term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
     dropped = kernels.run_elections(
         setup.model(), 0 if crash else -1, _UNTIL[until], float(horizon), np.uint64(seed), 0,
         ended, term, served, candidacies, leaders,
     )  # fmt: skip
-    assert dropped == 0, f"{dropped} messages found no room on the network"
+    assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
     return Elections(setup, seed, ended, term, served, candidacies, leaders)
 
 
-# -- the published setups --------------------------------------------------------
+# -- published setups ------------------------------------------------------------
 
 
 def after_crash(
@@ -209,14 +288,38 @@ def after_crash(
     jitter: float | None = None,
     horizon: float = HORIZON_MS,
 ) -> Elections:
-    """Figure 16 of the extended Raft paper: from the leader's crash until the others have heard the next one.
+    """Simulate the time to replace a crashed leader, as in figure 16 of the extended Raft paper.
 
-    Five servers on a local network; heartbeats at half the least patience; two of the four that
-    are left have logs that can't win. A candidate writes 3 ms before it asks, a voter before it
-    answers. Timers of real machines are not exact, which matters where the range is as narrow: if no jitter is
-    given it is 3 ms for a range of 1 ms, 5 ms for one of 5 ms, else 0. With timeouts of 150 ms and none at all
-    nobody is ever elected; measured was a median of 41 s, as with a jitter of some 0.4 ms. Leaders begin without an
-    entry: so the measured curves come out, and with one the slowest of a hundred take up to a quarter longer.
+    The cluster has five servers on a local network, with a heartbeat interval of half the minimum timeout. Two of
+    the four survivors have logs too short to win. Candidates and voters write to disk for 3 ms before sending. A
+    trial ends when all survivors know the new leader.
+
+    Parameters
+    ----------
+    timeout : tuple of float
+        Range of the election timeout, in ms.
+    trials : int, default 1000
+        Number of trials.
+    seed : int, default 0
+        The random seed.
+    jitter : float, optional
+        Maximum timer error, in ms. Defaults to 3 if the timeout range is 1 ms wide, 5 if it is 5 ms wide, and
+        otherwise 0.
+    horizon : float, default 100000.0
+        Maximum duration of a trial, in ms.
+
+    Returns
+    -------
+    Elections
+        The outcome of each trial, with times in ms.
+
+    Notes
+    -----
+    Real timers are imprecise, which matters for narrow timeout ranges. With a fixed timeout of 150 ms and no
+    jitter, no leader is ever elected. The measured median of 41 s corresponds to a jitter of about 0.4 ms.
+
+    Leaders append no no-op entry, which reproduces the measured curves. With that entry, the 99th percentile is up
+    to 25% higher.
     """
     if jitter is None:
         jitter = {5.0: 5.0, 1.0: 3.0}.get(timeout[1] - timeout[0], 0.0)
@@ -228,7 +331,26 @@ def after_crash(
 
 
 def wide_area(dead: int, *, same_logs: bool, trials: int = 10_000, seed: int = 0) -> Elections:
-    """The thesis' simulated wide-area network (fig. 9.9, 9.10): 30-40 ms one way, patience of 300-600 ms."""
+    """Simulate elections in the wide-area network of thesis figures 9.9 and 9.10.
+
+    The cluster has five members, a one-way delay of 30-40 ms and an election timeout of 300-600 ms.
+
+    Parameters
+    ----------
+    dead : int
+        Number of members that are down.
+    same_logs : bool
+        Whether all logs are identical. If False, they are all different.
+    trials : int, default 10000
+        Number of trials.
+    seed : int, default 0
+        The random seed.
+
+    Returns
+    -------
+    Elections
+        The outcome of each trial, with times in ms.
+    """
     setup = ElectionSetup(
         members=5,
         dead=dead,
@@ -242,23 +364,69 @@ def wide_area(dead: int, *, same_logs: bool, trials: int = 10_000, seed: int = 0
 def split_votes(
     members: int, dead: int, delay: tuple[float, float], *, trials: int = 20_000, seed: int = 0
 ) -> Elections:
-    """The thesis' unit of time (§9.3): patience uniform on 1 to 2, and delays in that unit. See `split_share`."""
+    """Simulate elections in the normalized time of thesis §9.3, where timeouts are uniform from 1 to 2.
+
+    Parameters
+    ----------
+    members : int
+        Cluster size.
+    dead : int
+        Number of members that are down.
+    delay : tuple of float
+        Range of the one-way delay, relative to the width of the timeout range.
+    trials : int, default 20000
+        Number of trials.
+    seed : int, default 0
+        The random seed.
+
+    Returns
+    -------
+    Elections
+        The outcome of each trial. Pass it to `split_share` for the split vote rate.
+    """
     setup = ElectionSetup(members=members, dead=dead, timeout=(1.0, 2.0), delay=delay)
     return run_elections(setup, trials=trials, seed=seed)
 
 
 def split_share(elections: Elections) -> float:
-    """The share of elections that their first term did not decide."""
+    """Return the split vote rate of simulated elections.
+
+    Parameters
+    ----------
+    elections : Elections
+        Trials that started in term 0, such as those of `split_votes`.
+
+    Returns
+    -------
+    float
+        The fraction of trials whose leader was elected after the first term.
+    """
     return float((elections.term > 1).mean())
 
 
 def split_probability(members: int, dead: int, delay: float) -> float:
-    """The probability of a split vote with one constant delay, in units of the spread of patience (thesis §9.3).
+    """Return the probability of a split vote under a constant network delay (thesis §9.3).
 
-    With s members alive, an election splits when so many stand before the first one's request arrives
-    that no majority is left to vote: c = s - floor(n / 2) + 1 of them. The time from the first to the
-    c-th of s uniform draws is distributed as the (c - 1)-th draw.
+    With s of n members up, the vote splits if c = s - floor(n / 2) + 1 members time out before the first vote
+    request arrives, because too few voters then remain. The interval from the first to the c-th of s uniform draws
+    has the same distribution as the (c - 1)-th draw.
 
+    Parameters
+    ----------
+    members : int
+        Cluster size.
+    dead : int
+        Number of members that are down.
+    delay : float
+        One-way delay, relative to the width of the timeout range.
+
+    Returns
+    -------
+    float
+        The probability that a term elects no leader.
+
+    Examples
+    --------
     >>> round(split_probability(5, 1, 0.2), 4)
     0.1808
     """
@@ -268,25 +436,55 @@ def split_probability(members: int, dead: int, delay: float) -> float:
 
 
 def mean_election(members: int, dead: int, delay: float, *, write: float = 0.0) -> float:
-    """The mean time from a leader's crash to the next election won, in units of the spread of patience (thesis §9.3).
+    """Estimate the mean time from a leader crash until the next leader is elected (thesis §9.3).
 
-    delay : one way, constant
-    write : what the winner has to write
+    All times are relative to the width of the timeout range. The formula assumes independent terms, so it is only a
+    bound if split votes are frequent: the candidates of a split term have a head start in the next. Simulations
+    agree within 7% if the timeout range is at least 10 times the delay.
 
-    Takes terms to be independent of one another, so it is a bound where votes split often: who stood in a
-    split term is ahead in the next one. From a spread of 10 delays on, simulations agree within 7 %.
+    Parameters
+    ----------
+    members : int
+        Cluster size.
+    dead : int
+        Number of members that are down.
+    delay : float
+        Constant one-way delay.
+    write : float, default 0.0
+        Duration of the winner's disk write.
 
+    Returns
+    -------
+    float
+        The expected election time.
+
+    Examples
+    --------
     >>> round(10 * mean_election(5, 1, 0.1), 1)
     12.2
     """
     split = split_probability(members, dead, delay)
-    # A leader crashes a quarter of its patience's unit after its last heartbeat, on average.
+    # On average, the leader crashes a quarter of a time unit after its last heartbeat.
     return (1.0 + 1.0 / (members - dead + 1) + delay) / (1.0 - split) + delay + write - 0.25
 
 
 def earliest_timer(alive: int, share: float) -> float:
-    """The probability that the first of so many timers has run out by this share of their spread (thesis §9.3).
+    """Return the cumulative distribution function of the earliest election timeout (thesis §9.3).
 
+    Parameters
+    ----------
+    alive : int
+        Number of members whose timers run.
+    share : float
+        Position within the timeout range, from 0 to 1.
+
+    Returns
+    -------
+    float
+        The probability that at least one timer has expired by then.
+
+    Examples
+    --------
     >>> round(earliest_timer(4, 0.25), 3)
     0.684
     """

@@ -1,7 +1,7 @@
-"""What the laboratory does to a Raft cluster, as data: conditions that last, and actions at their time.
+"""Fault schedules for `RaftLab`: network, disk and clock models, and timed actions.
 
-Times are whole nanoseconds of virtual time. Everything here is a value: a schedule can be
-printed, kept, cut shorter and played again.
+Times are integer nanoseconds of simulated time. All classes are immutable values, so a schedule can be printed,
+stored, minimized and replayed.
 """
 
 from __future__ import annotations
@@ -18,18 +18,30 @@ from k8slab.simulation.raft.rng import Dice
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
 
-# -- conditions ------------------------------------------------------------------
+# -- environment models ----------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class NetworkModel:
-    """How messages travel: each takes its own time, so they overtake one another.
+    """Message delay, loss and duplication. Delays are independent, so messages can be reordered.
 
-    delay_ns  : one way, uniform between the two
-    tail_ns   : mean of an exponential delay on top, as queues make; 0 for none
-    loss      : probability that a message is lost
-    duplicate : probability that it arrives twice
-    late      : probability that it is held up ten times as long
+    Parameters
+    ----------
+    delay_ns : tuple of int, default (1 * MS, 5 * MS)
+        Range of the uniformly distributed one-way delay, in ns.
+    loss : float, default 0.0
+        Probability that a message is lost.
+    duplicate : float, default 0.0
+        Probability that a message is duplicated.
+    late : float, default 0.0
+        Probability that a message's delay is multiplied by 10.
+    tail_ns : int, default 0
+        Mean of an additional, exponentially distributed queueing delay, in ns.
+
+    Raises
+    ------
+    InputError
+        If a delay or a probability is out of range.
     """
 
     delay_ns: tuple[int, int] = (1 * MS, 5 * MS)
@@ -40,18 +52,27 @@ class NetworkModel:
 
     def __post_init__(self) -> None:
         if not 0 <= self.delay_ns[0] <= self.delay_ns[1] or self.tail_ns < 0:
-            raise InputError(f"delay_ns={self.delay_ns}, tail_ns={self.tail_ns}: wanted 0 <= low <= high, tail >= 0")
+            raise InputError(f"delay_ns={self.delay_ns}, tail_ns={self.tail_ns}: expected 0 <= low <= high, tail >= 0")
         for name in ("loss", "duplicate", "late"):
             if not 0.0 <= getattr(self, name) <= 1.0:
-                raise InputError(f"{name}={getattr(self, name)} is no probability")
+                raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
 
 
 @dataclass(frozen=True)
 class DiskModel:
-    """How long a sync takes, and what a crash in the middle leaves.
+    """Disk sync latency and torn writes.
 
-    sync_ns : uniform between the two; 0 for a disk that takes no time, which a crash can't interrupt
-    torn    : probability that a crash leaves a part of what was being written, instead of nothing
+    Parameters
+    ----------
+    sync_ns : tuple of int, default (0, 0)
+        Range of the uniformly distributed sync latency, in ns. A crash cannot interrupt a sync that takes no time.
+    torn : float, default 0.5
+        Probability that a crash during a sync leaves a partial write instead of nothing.
+
+    Raises
+    ------
+    InputError
+        If a value is out of range.
     """
 
     sync_ns: tuple[int, int] = (0, 0)
@@ -59,30 +80,53 @@ class DiskModel:
 
     def __post_init__(self) -> None:
         if not 0 <= self.sync_ns[0] <= self.sync_ns[1] or not 0.0 <= self.torn <= 1.0:
-            raise InputError(f"{self}: wanted 0 <= low <= high, and torn from 0 to 1")
+            raise InputError(f"{self}: expected 0 <= low <= high, and torn from 0 to 1")
 
 
 @dataclass(frozen=True)
 class ClockModel:
-    """How fast members' clocks run: each tick takes `tick_ns`, off by up to `drift` of it, the same for life."""
+    """The tick interval and the clock drift of the members.
+
+    Parameters
+    ----------
+    tick_ns : int, default 20 * MS
+        Nominal duration of a tick, in ns.
+    drift : float, default 0.0
+        Maximum relative error of the tick duration, below 1. A member draws its error each time it starts.
+
+    Raises
+    ------
+    InputError
+        If a value is out of range.
+    """
 
     tick_ns: int = 20 * MS
     drift: float = 0.0
 
     def __post_init__(self) -> None:
         if self.tick_ns < 1 or not 0.0 <= self.drift < 1.0:
-            raise InputError(f"{self}: wanted a tick of 1 ns at least, and drift from 0 to below 1")
+            raise InputError(f"{self}: expected tick_ns >= 1 and 0 <= drift < 1")
 
 
 # -- actions ---------------------------------------------------------------------
 
-# In the place of a member's name: whoever leads then.
+# A placeholder for a member name: the member that is leader when the action runs.
 LEADER: Final = "leader"
 
 
 @dataclass(frozen=True)
 class Crash:
-    """A member stops at once; what was not synced is lost, or torn. Up again after `down_ns`, if not 0."""
+    """Crash a member. Writes that are not yet synced are lost or torn.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        A member name, or `LEADER`.
+    down_ns : int, default 0
+        Time until the member restarts, in ns. 0 schedules no restart.
+    """
 
     at_ns: int
     member: str
@@ -91,7 +135,15 @@ class Crash:
 
 @dataclass(frozen=True)
 class Restart:
-    """A member starts again from what it has stored."""
+    """Restart a crashed member from its stored state.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        A member name.
+    """
 
     at_ns: int
     member: str
@@ -99,7 +151,16 @@ class Restart:
 
 @dataclass(frozen=True)
 class Partition:
-    """Only members of one group reach one another; replaces earlier partitions. Who is named twice is in the first."""
+    """Partition the network. This replaces all earlier partitions and cut links.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    groups : tuple of tuple of str
+        Groups of member names or `LEADER`. Messages pass only within a group. A member that is listed twice belongs
+        to the first of its groups. Unlisted members form one more group.
+    """
 
     at_ns: int
     groups: tuple[tuple[str, ...], ...]
@@ -107,7 +168,15 @@ class Partition:
 
 @dataclass(frozen=True)
 class Isolate:
-    """A member reaches nobody and nobody reaches it."""
+    """Drop all messages from and to a member.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        A member name, or `LEADER`.
+    """
 
     at_ns: int
     member: str
@@ -115,7 +184,17 @@ class Isolate:
 
 @dataclass(frozen=True)
 class CutOneWay:
-    """Messages from one member to another are lost; the other way they arrive."""
+    """Drop messages in one direction between two members.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    source : str
+        The sender: a member name, or `LEADER`.
+    target : str
+        The recipient: a member name, or `LEADER`.
+    """
 
     at_ns: int
     source: str
@@ -124,14 +203,30 @@ class CutOneWay:
 
 @dataclass(frozen=True)
 class Heal:
-    """Everybody reaches everybody again."""
+    """Remove all partitions and restore all links.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    """
 
     at_ns: int
 
 
 @dataclass(frozen=True)
 class SlowDisk:
-    """A member's syncs take `factor` times as long from now on."""
+    """Scale a member's disk sync latency from this time on.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        A member name, or `LEADER`.
+    factor : int
+        Multiplier for the latency of the `DiskModel`.
+    """
 
     at_ns: int
     member: str
@@ -140,7 +235,18 @@ class SlowDisk:
 
 @dataclass(frozen=True)
 class ChangeMembers:
-    """Whoever leads then is asked to change the membership."""
+    """Propose a membership change to the current leader.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    changes : tuple of Change
+        The members to add, demote or remove. Empty to leave a joint configuration.
+    transition : {"auto", "implicit", "explicit"}, default "auto"
+        "auto" uses joint consensus only for several changes, and the others always use it. With "explicit", a later
+        empty change must leave the joint configuration.
+    """
 
     at_ns: int
     changes: tuple[Change, ...]
@@ -149,7 +255,15 @@ class ChangeMembers:
 
 @dataclass(frozen=True)
 class Transfer:
-    """Whoever leads then is asked to hand over to a member."""
+    """Ask the current leader to transfer leadership.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        The member that should become leader.
+    """
 
     at_ns: int
     member: str
@@ -157,7 +271,15 @@ class Transfer:
 
 @dataclass(frozen=True)
 class Compact:
-    """A member takes a snapshot of its state machine and forgets the entries before it."""
+    """Snapshot a member's state machine and discard the log entries that the snapshot covers.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the action, in ns.
+    member : str
+        A member name, or `LEADER`.
+    """
 
     at_ns: int
     member: str
@@ -165,7 +287,26 @@ class Compact:
 
 @dataclass(frozen=True)
 class Request:
-    """A client asks: put key value, get key, or append key value."""
+    """A client request to the replicated key-value store.
+
+    Parameters
+    ----------
+    at_ns : int
+        Time of the request, in ns. It is queued if the client still has a request in progress.
+    client : int
+        The client ID.
+    kind : {"put", "append", "get"}
+        Replace the key's values with `value`, append `value` to them, or read them.
+    key : str
+        The key.
+    value : int, default 0
+        The value to write. Ignored by "get".
+
+    Raises
+    ------
+    InputError
+        If `kind` is unknown.
+    """
 
     at_ns: int
     client: int
@@ -175,7 +316,7 @@ class Request:
 
     def __post_init__(self) -> None:
         if self.kind not in ("put", "append", "get"):
-            raise InputError(f"a request can't be of kind={self.kind!r}: wanted put, append or get")
+            raise InputError(f"unknown request kind={self.kind!r}: expected put, append or get")
 
 
 Action = (
@@ -185,7 +326,32 @@ Action = (
 
 @dataclass(frozen=True)
 class Schedule:
-    """Conditions, and actions in the order of their times; after `faults_until_ns` nothing goes wrong any more."""
+    """A reproducible fault scenario: a cluster, its environment and timed actions.
+
+    Parameters
+    ----------
+    members : tuple of str
+        Names of the initial voters.
+    seed : int, default 0
+        The random seed.
+    network : NetworkModel, default NetworkModel()
+        Message delay, loss and duplication.
+    disk : DiskModel, default DiskModel()
+        Sync latency and torn writes.
+    clocks : ClockModel, default ClockModel()
+        Tick interval and clock drift.
+    actions : tuple of actions, default ()
+        Faults and client requests, in time order.
+    faults_until_ns : int, default 4 * SECOND
+        End of the fault phase, in ns. All faults are then repaired, and the cluster must recover.
+    spares : tuple of str, default ()
+        Names of additional servers that `ChangeMembers` can add.
+
+    Raises
+    ------
+    InputError
+        If `members` is empty or a name occurs twice.
+    """
 
     members: tuple[str, ...]
     seed: int = 0
@@ -199,13 +365,28 @@ class Schedule:
     def __post_init__(self) -> None:
         names = (*self.members, *self.spares)
         if not self.members:
-            raise InputError("a cluster without members does nothing")
+            raise InputError("members is empty: expected at least one member")
         if len(set(names)) != len(names):
             raise InputError(f"a member is listed twice: {', '.join(names)}")
 
 
 def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Schedule:
-    """A schedule of everything that can go wrong, a function of its seed; 0 members for a random number of them."""
+    """Generate a random schedule with all kinds of faults and client requests.
+
+    Parameters
+    ----------
+    seed : int
+        The random seed. Equal arguments give equal schedules.
+    members : int, default 0
+        Cluster size. 0 selects a random size from 1 to 5.
+    churn : bool, default True
+        Whether the schedule may include membership changes.
+
+    Returns
+    -------
+    Schedule
+        The schedule, for `RaftLab.play`.
+    """
     dice = Dice(seed, "schedule")
     count = members or dice.pick((1, 3, 3, 3, 4, 5, 5))
     names = tuple(f"n{number}" for number in range(1, count + 1))
@@ -224,7 +405,7 @@ def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Sched
 
 
 def _faults(dice: Dice, names: tuple[str, ...], until: int) -> list[Action]:
-    """Faults of all kinds, half of them the leader's: what goes wrong there goes wrong for everybody."""
+    """Return random faults. Half of them target the leader, where a fault affects the whole cluster."""
     return [
         _fault(dice, dice.between(0, until), LEADER if dice.chance(0.5) else dice.pick(names), names)
         for _ in range(dice.pick((0, 5, 15, 30)))
@@ -253,7 +434,7 @@ def _fault(dice: Dice, at: int, member: str, names: tuple[str, ...]) -> Action:
 
 
 def _churn(dice: Dice, members: tuple[str, ...], spares: tuple[str, ...], until: int) -> list[Action]:
-    """Members come and go; while they do, the leader may find itself alone with the new ones."""
+    """Return random membership changes, some followed by a partition of the leader with the new members."""
     actions: list[Action] = []
     for _ in range(dice.between(1, 6)):
         at = dice.between(0, until)
@@ -268,7 +449,7 @@ def _churn(dice: Dice, members: tuple[str, ...], spares: tuple[str, ...], until:
 
 
 def _changes(dice: Dice, members: tuple[str, ...], spares: tuple[str, ...]) -> tuple[Change, ...]:
-    """A few changes at random, or many at once: the spares instead of two others."""
+    """Return a few random changes, or a swap of up to two members for the spares."""
     if dice.chance(0.3):
         leaving = {dice.pick(members), dice.pick(members)}
         return (*(Change("voter", name) for name in spares), *(Change("remove", name) for name in sorted(leaving)))
@@ -292,15 +473,26 @@ def _requests(dice: Dice, until: int) -> list[Action]:
 
 
 def random_switches(seed: int) -> RaftConfig:
-    """Switches of the core, a function of their seed; all of them safe."""
+    """Generate a random combination of safe protocol options.
+
+    Parameters
+    ----------
+    seed : int
+        The random seed. Equal seeds give equal configurations.
+
+    Returns
+    -------
+    RaftConfig
+        The configuration.
+    """
     dice = Dice(seed, "switches")
     return RaftConfig(
         pre_vote=dice.chance(0.5),
         check_quorum=dice.chance(0.5),
         leader_stickiness=dice.chance(0.7),
-        # Without it a voter that was away while others joined may stand in newer terms for ever, unheard by them.
+        # Otherwise a voter that was down while others joined may campaign forever in terms that they never see.
         answer_older_terms=True,
-        # Without it a removed leader leads on, until whoever runs it stops it.
+        # Otherwise a removed leader keeps leading until an operator stops it.
         step_down_on_removal=True,
         fast_backtracking=dice.chance(0.7),
         election_entry=dice.chance(0.7),

@@ -1,13 +1,15 @@
-"""What must hold in every Raft cluster at every moment (Raft §5, figure 3; thesis §3).
+"""Runtime checks of the Raft safety properties (Raft §5, figure 3; thesis §3).
 
-election safety       : at most one leader a term
-leader append-only    : a leader's log only grows
-log matching          : entries of one index and term are the same, and so is all before them
-leader completeness   : a leader has every entry that was committed in earlier terms
-state machine safety  : nobody applies another entry at an index
-committed stays       : what is committed is never undone, not even by a crash
-monotonic             : terms never fall; commit and applied indices only with a restart
-kept before promised  : votes and acknowledgements that leave are on the disk, and one vote goes out a term
+The rule names are reported in `Violation.rule`:
+
+election safety      : at most one leader per term, and at most one vote per member and term
+leader append-only   : a leader's log only grows
+log matching         : entries with the same index and term are identical, and so are all preceding entries
+leader completeness  : a leader has every entry that was committed in an earlier term
+state machine safety : all members apply the same entry at an index
+committed stays      : a committed entry is never lost or replaced, even after a crash
+monotonic            : terms never decrease; commit and applied indices decrease only across a restart
+kept before promised : a vote or an entry is durable before its acknowledgment is sent
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from k8slab.errors import K8slabError
 
 
 class InvariantBroken(K8slabError):
-    """Something happened that must never happen; `rule` names it."""
+    """A safety property was violated. `rule` is its name."""
 
     def __init__(self, rule: str, text: str) -> None:
         super().__init__(f"{rule}: {text}")
@@ -30,7 +32,7 @@ class InvariantBroken(K8slabError):
 
 @dataclass
 class _Seen:
-    """What a member was like after the last event in which it took part."""
+    """A member's state after its most recent event."""
 
     role: str = "follower"
     term: int = 0
@@ -41,9 +43,9 @@ class _Seen:
 
 
 class Invariants:
-    """Watches a cluster; raises InvariantBroken at the event that breaks a rule.
+    """Checks a cluster after each event, and raises `InvariantBroken` at the first violation.
 
-    Only what an event can have changed is looked at, so watching costs less than playing.
+    It examines only the state that the event can have changed, so checking costs less than simulating.
     """
 
     def __init__(self) -> None:
@@ -58,9 +60,9 @@ class Invariants:
         self._seen: dict[str, _Seen] = {}
 
     def started(self, raft: Raft) -> None:
-        """A member came up: its indices begin anew, its term only if it has promised nothing in it."""
+        """Check a member at startup. Its term must not be below any term that it has acknowledged."""
         promised = self._promised.get(raft.member_id, 0)
-        text = f"{raft.member_id} promised something in term {promised} and is back in {raft.term}"
+        text = f"{raft.member_id} sent an acknowledgment in term {promised} but restarted in term {raft.term}"
         self._check("monotonic", raft.term >= promised, text)
         log = raft.log
         self._seen[raft.member_id] = _Seen(
@@ -68,7 +70,7 @@ class Invariants:
         )
 
     def after_event(self, raft: Raft) -> None:
-        """Look at a member that has just taken part in an event."""
+        """Check a member that has just processed an event."""
         seen, log = self._seen[raft.member_id], raft.log
         if raft.term != seen.term or raft.role != seen.role:
             self._check_term(raft, seen)
@@ -82,16 +84,16 @@ class Invariants:
         seen.last_index, seen.last_term = log.last_index, log.last_term
 
     def stores(self, raft: Raft, entries: tuple[Entry, ...]) -> None:
-        """A member hands entries to its store: each must be what others have at its index and term."""
+        """Check that entries about to be stored match those of other members at the same index and term."""
         for entry in entries:
             before = raft.log.term(entry.index - 1)
             if before is None:
                 continue
             known = self._entries.setdefault((entry.index, entry.term), (before, entry.data))
-            self._check("log matching", known == (before, entry.data), f"{raft.member_id} has another {entry}")
+            self._check("log matching", known == (before, entry.data), f"{raft.member_id} has a conflicting {entry}")
 
     def sends(self, message: Message, store: MemoryLogStore) -> None:
-        """A message leaves a member: what it promises must be on the disk."""
+        """Check that the vote or entries that an outgoing message acknowledges are durable."""
         if message.reject or message.kind not in ("vote_resp", "append_resp"):
             return
         self._promised[message.source] = max(message.term, self._promised.get(message.source, 0))
@@ -99,15 +101,15 @@ class Invariants:
             self._check_vote(message, store)
         else:
             on_disk = max(store.last_index, store.hard_state.commit)
-            text = f"{message.source} acknowledged {message.index}, but {on_disk} are stored"
+            text = f"{message.source} acknowledged index {message.index}, but its stored log ends at {on_disk}"
             self._check("kept before promised", message.index <= on_disk, text)
 
     def applies(self, member: str, entry: Entry, expected_index: int) -> None:
-        """A member applies an entry: in order, each once, and the same as everybody."""
-        text = f"{member} applied {entry.index} where {expected_index} is next"
+        """Check that entries are applied in order, exactly once, and identically on all members."""
+        text = f"{member} applied index {entry.index}, expected {expected_index}"
         self._check("state machine safety", entry.index == expected_index, text)
         known = self._applied.setdefault(entry.index, entry)
-        self._check("state machine safety", known == entry, f"{member} applied {entry}, others {known}")
+        self._check("state machine safety", known == entry, f"{member} applied {entry}, but others applied {known}")
 
     def _check_vote(self, message: Message, store: MemoryLogStore) -> None:
         voter, term = message.source, message.term
@@ -123,7 +125,7 @@ class Invariants:
         if raft.role != "leader":
             return
         known = self._leaders.setdefault(raft.term, raft.member_id)
-        text = f"{known} and {raft.member_id} lead in term {raft.term}"
+        text = f"{known} and {raft.member_id} are both leaders in term {raft.term}"
         self._check("election safety", known == raft.member_id, text)
         log = raft.log
         for index in range(log.base_index + 1, self._last_committed + 1):
@@ -134,7 +136,7 @@ class Invariants:
 
     def _check_commit(self, raft: Raft, seen: _Seen) -> None:
         log = raft.log
-        text = f"{raft.member_id} took back its commit index from {seen.committed} to {log.committed}"
+        text = f"{raft.member_id} decreased its commit index from {seen.committed} to {log.committed}"
         self._check("committed stays", log.committed >= seen.committed, text)
         for index in range(max(seen.committed, log.base_index) + 1, log.committed + 1):
             term = log.term(index)

@@ -1,4 +1,4 @@
-"""A laboratory for Raft: a cluster under faults in virtual time, watched at every step."""
+"""Deterministic fault-injection testing of a Raft cluster, with invariants checked after every event."""
 
 from __future__ import annotations
 
@@ -31,19 +31,41 @@ from k8slab.simulation.raft.linearizability import check_linearizable
 from k8slab.simulation.raft.run import LabRun, Violation, logs_of
 from k8slab.simulation.raft.world import World
 
-# Long enough for several elections with the slowest of clocks and the worst of luck.
+# Long enough for several elections, even with the slowest clocks and repeated split votes.
 _CALM_NS: Final = 30 * SECOND
 _STEP_NS: Final = 250 * MS
 _LAST_CLIENT: Final = 1_000_000
 
 
 class RaftLab:
-    """A Raft cluster to be played with: as many members as asked for, or named ones.
+    """A simulated Raft cluster for fault-injection experiments.
 
-    config   : the core's switches; by default with pre-vote and check_quorum, and a removed leader steps down
-    network, disk, clocks : conditions of the schedules that `run` makes up
-    sessions : clients' requests are done once although they are repeated
+    Every run checks the safety invariants, the linearizability of client requests, and recovery after the faults.
 
+    Parameters
+    ----------
+    members : int or tuple of str, default 3
+        The member names, or a cluster size, which gives the names "n1", "n2" and so on.
+    seed : int, default 0
+        The random seed for `run`.
+    config : RaftConfig, optional
+        Protocol options. The default enables `pre_vote`, `check_quorum` and `step_down_on_removal`.
+    network : NetworkModel, optional
+        The network for `run`. Defaults to `NetworkModel()`.
+    disk : DiskModel, optional
+        The disks for `run`. Defaults to `DiskModel()`.
+    clocks : ClockModel, optional
+        The clocks for `run`. Defaults to `ClockModel()`.
+    sessions : bool, default True
+        Whether client sessions deduplicate retried requests, so that each is applied exactly once.
+
+    Attributes
+    ----------
+    schedule : Schedule
+        The base schedule, to which `run` adds actions.
+
+    Examples
+    --------
     >>> run = RaftLab(members=3, seed=1).run()
     >>> run.violation is None, bool(run.linearizable)
     (True, True)
@@ -69,9 +91,26 @@ class RaftLab:
         )
 
     def run(self, *actions: Action, until_ns: int = 4 * SECOND) -> LabRun:
-        """Play actions under this lab's conditions, then let it be calm: it must elect and commit.
+        """Run actions, then repair all faults and check that the cluster elects a leader and commits.
 
-        Raises InputError for an action before the start or after the end, UnknownName for one on a member that isn't.
+        Parameters
+        ----------
+        *actions
+            Faults and client requests, such as `Crash`, `Partition` and `Request`, in any order.
+        until_ns : int, default 4 * SECOND
+            End of the fault phase, in ns.
+
+        Returns
+        -------
+        LabRun
+            The trace of the run, and the first violation if there is one.
+
+        Raises
+        ------
+        InputError
+            If an action is before time 0 or after `until_ns`.
+        UnknownName
+            If an action names an unknown member.
         """
         for action in actions:
             self._check(action, until_ns)
@@ -80,9 +119,9 @@ class RaftLab:
 
     def _check(self, action: Action, until_ns: int) -> None:
         if action.at_ns < 0:
-            raise InputError(f"{action!r} is before the start; wanted at_ns=0 or more")
+            raise InputError(f"{action!r} is before the start; expected at_ns=0 or more")
         if action.at_ns > until_ns:
-            raise InputError(f"{action!r} is after the end, until_ns={until_ns:,}; wanted a later end")
+            raise InputError(f"{action!r} is after the end, until_ns={until_ns:,}; increase until_ns")
         known = (*self.schedule.members, *self.schedule.spares, LEADER)
         named = [getattr(action, key) for key in ("member", "source", "target") if hasattr(action, key)]
         named += [name for group in getattr(action, "groups", ()) for name in group]
@@ -92,17 +131,54 @@ class RaftLab:
                 raise UnknownName("member", member, known)
 
     def play(self, schedule: Schedule) -> LabRun:
-        """Play a schedule to its end or to the first rule that is broken."""
+        """Run a schedule until it ends or a violation occurs.
+
+        Parameters
+        ----------
+        schedule : Schedule
+            The scenario. Its members, seed and models are used instead of those of this lab.
+
+        Returns
+        -------
+        LabRun
+            The trace of the run, and the first violation if there is one.
+        """
         return play(schedule, self.config, sessions=self.sessions)
 
     def search(self, seeds: range, *, churn: bool = True, any_switches: bool = True) -> Iterator[LabRun]:
-        """Play the random schedules of many seeds, with any safe switches or with this lab's."""
+        """Run one random schedule per seed, to search for violations.
+
+        Parameters
+        ----------
+        seeds : range
+            Seeds for `random_schedule`.
+        churn : bool, default True
+            Whether schedules may include membership changes.
+        any_switches : bool, default True
+            Use `random_switches(seed)` as the configuration. If False, use the configuration of this lab.
+
+        Yields
+        ------
+        LabRun
+            The result for each seed.
+        """
         for seed in seeds:
             config = random_switches(seed) if any_switches else self.config
             yield play(random_schedule(seed, churn=churn), config, sessions=self.sessions)
 
     def shrink(self, run: LabRun) -> LabRun:
-        """A run with as few actions as one finds that break the same rule."""
+        """Minimize a failing run by removing actions.
+
+        Parameters
+        ----------
+        run : LabRun
+            A run with a violation.
+
+        Returns
+        -------
+        LabRun
+            The run with the fewest actions found that violates the same rule.
+        """
         return shrink(run, lambda schedule: play(schedule, run.config, sessions=self.sessions))
 
     def __repr__(self) -> str:
@@ -120,7 +196,7 @@ class RaftLab:
             f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"
             for name, text in conditions.items()
         )
-        advice = "<code>.run(actions)</code> plays; <code>.search(seeds)</code> looks for faults."
+        advice = "<code>.run(*actions)</code> runs a scenario; <code>.search(seeds)</code> runs random ones."
         return f"<table>{rows}</table><p>{advice}</p>"
 
 
@@ -128,7 +204,7 @@ DEFAULT: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_remov
 
 
 def play(schedule: Schedule, config: RaftConfig = DEFAULT, *, sessions: bool = True) -> LabRun:
-    """Play a schedule; a run is a function of schedule and configuration."""
+    """Run a schedule. The result depends only on the arguments."""
     world = World(schedule, config, sessions=sessions)
     violation = None
     try:
@@ -140,12 +216,12 @@ def play(schedule: Schedule, config: RaftConfig = DEFAULT, *, sessions: bool = T
         violation = Violation("refusal", str(refused), world.now)
     history = (*world.history, *world.open_operations())
     if violation is None and not check_linearizable(history):
-        violation = Violation("linearizability", "no order of the requests explains their answers", world.now)
+        violation = Violation("linearizability", "no sequential order of the requests explains the responses", world.now)
     return LabRun(schedule, config, violation, world.record, history, world.now, logs_of(world))
 
 
 def _calm_down(world: World) -> Violation | None:
-    """Let nothing go wrong any more: there must be a leader and a request must be done in time."""
+    """Repair all faults, and return a liveness violation unless all requests complete in time."""
     world.network = NetworkModel((1 * MS, 2 * MS))
     for member in world.members.values():
         member.slow = 1
@@ -153,7 +229,7 @@ def _calm_down(world: World) -> Violation | None:
     world.heal()
     helps, ends = world.now + _CALM_NS // 2, world.now + _CALM_NS
     while world.now < ends:
-        # Written again and again: a leader without an entry of its own term can't answer reads.
+        # Keep writing, because a leader cannot serve reads until it commits an entry in its own term.
         world.act(Request(world.now, _LAST_CLIENT, "put", "last", 1))
         world.run_until(world.now + _STEP_NS)
         _stop_removed(world)
@@ -162,17 +238,17 @@ def _calm_down(world: World) -> Violation | None:
         if world.now >= helps and not world.leader and not world.record.helped:
             _hand_over(world)
     leader = world.leader
-    text = f"{leader} leads but commits nothing" if leader else "nobody leads"
-    return Violation("liveness", f"{text} after {_CALM_NS // SECOND} s of calm", world.now)
+    text = f"{leader} is leader but commits nothing" if leader else "no leader"
+    return Violation("liveness", f"{text} after {_CALM_NS // SECOND} s without faults", world.now)
 
 
 def _hand_over(world: World) -> None:
-    """An operator gives members that lag behind the newest snapshot there is.
+    """Simulate an operator who installs the latest snapshot on lagging members.
 
-    A change of membership counts once it is applied, as in etcd. If those who applied it are the ones that it removed,
-    who remain may need the votes of the removed, which have longer logs and refuse, though they may not stand
-    themselves: nobody can win until those who remain learn what was committed. A snapshot says it, and holds
-    nothing that isn't committed.
+    A membership change takes effect when it is applied, as in etcd. If only the removed members have applied it, the
+    remaining members may still need their votes. The removed members have longer logs and reject the requests, but
+    cannot campaign themselves. No election can succeed until the remaining members learn the committed change. A
+    snapshot delivers it safely, because it contains only committed state.
     """
     world.record.helped = True
     newest = max(world.members.values(), key=lambda member: member.applied)
@@ -183,26 +259,26 @@ def _hand_over(world: World) -> None:
 
 
 def _stop_removed(world: World) -> None:
-    """An operator stops members that were removed, unless the switches keep them from disturbing by themselves.
+    """Simulate an operator who stops removed members, unless the configuration makes them harmless.
 
-    One that never learned of its removal begins term after term; ignoring it while a leader is heard, and having it
-    ask first, are what the thesis has against that (§4.2.3, §9.6). Who is a member the leader says, as it may not know
-    of the removal yet and need their votes; without one, whoever knows most.
+    A member that never learns of its removal keeps starting elections. Leader stickiness and PreVote prevent the
+    disruption (thesis §4.2.3, §9.6). The leader's view of the membership is used, because it may still need the
+    votes of a member whose removal it has not applied. Without a leader, the most advanced member's view is used.
     """
     told = world.members[world.leader or max(world.members.values(), key=lambda member: member.applied).name]
     switches = told.config
     if switches.pre_vote and switches.check_quorum and switches.leader_stickiness:
         return
     for member in world.members.values():
-        # Who was never a member may be about to become one, and disturbs nobody.
+        # A server that was never a member is harmless, and may be about to join.
         was_member = member.name in member.membership.members
         if member.up and was_member and member.name not in told.membership.members:
             world.act(Crash(world.now, member.name))
 
 
 def shrink(run: LabRun, replay: Callable[[Schedule], LabRun]) -> LabRun:
-    """Leave out actions, many at once and then one by one, as long as the same rule is broken."""
-    assert run.violation is not None, "a run that broke no rule can't be shrunk"
+    """Remove actions, in chunks of decreasing size, as long as the same rule is violated (delta debugging)."""
+    assert run.violation is not None, "cannot shrink a run that has no violation"
     rule = run.violation.rule
     chunk = max(1, len(run.schedule.actions) // 2)
     while True:

@@ -1,11 +1,10 @@
-"""Whether a history of concurrent operations could have happened one at a time.
+"""A linearizability checker for histories of concurrent operations.
 
-A history is linearizable if each operation can be given a moment between its call and its
-return such that, done in the order of these moments, all answers are right (Herlihy and Wing
-1990). The search is Wing and Gong's (1993) with Lowe's memory of what has been tried (2017):
-keys are independent of one another, so each is judged on its own.
+A history is linearizable if each operation can be assigned a point between its invocation and its response such
+that sequential execution in that order gives the observed responses (Herlihy and Wing 1990). The search is that
+of Wing and Gong (1993) with the memoization of Lowe (2017). Keys are independent, so each is checked separately.
 
-An operation that never returned may have been done at any moment after its call, or not at all.
+An operation that never returned may have taken effect at any time after its invocation, or never.
 """
 
 from __future__ import annotations
@@ -18,11 +17,25 @@ from k8slab.errors import InputError
 
 
 class Operation(NamedTuple):
-    """What a client asked and was answered; times in any unit, returned None if there was no answer.
+    """One client operation in a history.
 
-    kind    : put (argument replaces the values), append (argument is added), get, or cas, whose
-              argument is (expected, new) and whose answer tells whether it was done
-    answer  : of put, append and get the key's values afterwards; None if not known
+    Parameters
+    ----------
+    client : int
+        The client ID.
+    kind : str
+        For the default model: "put" replaces the key's values with `argument`, "append" adds `argument`, "get" reads
+        the values, and "cas" is compare-and-swap.
+    key : str
+        The key.
+    argument : object
+        The value to write, or `(expected, new)` for "cas".
+    answer : object
+        The response: the key's values after the operation, or for "cas" whether it succeeded. None if unknown.
+    invoked : int
+        Invocation time, in any unit.
+    returned : int or None
+        Response time in the same unit, or None if there was no response.
     """
 
     client: int
@@ -36,9 +49,18 @@ class Operation(NamedTuple):
 
 @dataclass(frozen=True)
 class Verdict:
-    """Whether a history is linearizable; if not, of which key, and how far the longest order came.
+    """The result of `check_linearizable`. Its truth value is `linearizable`.
 
-    order : for each key, indices into the history in an order that explains all answers
+    Parameters
+    ----------
+    linearizable : bool
+        Whether the history is linearizable.
+    key : str or None
+        The first key that has no valid order, or None.
+    order : dict of str to list of int
+        A linearization of each key that passed, as indices into the history.
+    explained : int
+        The total number of ordered operations. On failure, the length of the longest valid order found for `key`.
     """
 
     linearizable: bool
@@ -51,12 +73,12 @@ class Verdict:
 
 
 State = tuple[Any, ...]
-# An operation on a state gives the state after it and its answer.
+# A sequential specification: maps a state and an operation to the next state and the response.
 Model = Callable[[State, Operation], tuple[State, Any]]
 
 
 def key_value_model(state: State, operation: Operation) -> tuple[State, Any]:
-    """A key that holds values: put, append, get; cas on a key that holds one value or none."""
+    """Apply put, append, get or cas to a tuple of values. cas succeeds only on a single value."""
     if operation.kind == "get":
         return state, state
     if operation.kind == "put":
@@ -68,15 +90,34 @@ def key_value_model(state: State, operation: Operation) -> tuple[State, Any]:
         expected, new = operation.argument
         done = state == (expected,)
         return ((new,) if done else state), done
-    raise InputError(f"unknown operation {operation.kind!r}: wanted put, append, get or cas")
+    raise InputError(f"unknown operation {operation.kind!r}: expected put, append, get or cas")
 
 
 def register_model(state: State, operation: Operation) -> tuple[State, Any]:
-    """A register that holds one value: write, read, and cas, whose argument is (expected, new).
+    """Apply an operation to a single-value register. This is a model for `check_linearizable`.
 
-    A read is answered with the value, or with () before the first write; a cas with whether it was done, and
-    a write's answer says nothing.
+    Parameters
+    ----------
+    state : tuple
+        The register: `()` before the first write, and `(value,)` afterward.
+    operation : Operation
+        A "write", a "read", or a "cas" whose argument is `(expected, new)`.
 
+    Returns
+    -------
+    state : tuple
+        The register after the operation.
+    answer : object
+        For a read, the value, or `()` before the first write. For a cas, whether it succeeded. For a write, the
+        recorded response, which is not checked.
+
+    Raises
+    ------
+    InputError
+        If the kind of the operation is unknown.
+
+    Examples
+    --------
     >>> write = Operation(1, "write", "r", 5, None, invoked=0, returned=10)
     >>> early, late = (Operation(2, "read", "r", None, 5, start, start + 1) for start in (4, 11))
     >>> bool(check_linearizable([write, early, late], register_model))
@@ -90,16 +131,33 @@ def register_model(state: State, operation: Operation) -> tuple[State, Any]:
         expected, new = operation.argument
         done = state == (expected,)
         return ((new,) if done else state), done
-    raise InputError(f"unknown operation {operation.kind!r}: wanted write, read or cas")
+    raise InputError(f"unknown operation {operation.kind!r}: expected write, read or cas")
 
 
 def check_linearizable(history: Iterable[Operation], model: Model = key_value_model) -> Verdict:
-    """Search for an order that explains every answer.
+    """Check whether a history of operations is linearizable.
 
-    model : key_value_model or register_model, or a function of your own of a state, a tuple that begins as (), and
-            an operation; it gives the state afterwards and the answer. Its operations may be of any kind, but a get or
-            read changes no state, nor does a cas that is answered with False
+    Parameters
+    ----------
+    history : iterable of Operation
+        The operations, in any order.
+    model : callable, default key_value_model
+        The sequential specification, `model(state, operation) -> (state, answer)`, such as `register_model`. The
+        state is a tuple, initially `()`. A custom model may define any kinds of operation, but "get", "read" and a
+        "cas" that returns False must not change the state.
 
+    Returns
+    -------
+    Verdict
+        True if the history is linearizable, with a valid order for each key.
+
+    Raises
+    ------
+    InputError
+        If an operation returns before it is invoked, or the model does not know its kind.
+
+    Examples
+    --------
     >>> put = Operation(1, "put", "x", 5, (5,), invoked=0, returned=10)
     >>> stale = Operation(2, "get", "x", None, (), invoked=11, returned=12)
     >>> bool(check_linearizable([put])), bool(check_linearizable([put, stale]))
@@ -108,7 +166,9 @@ def check_linearizable(history: Iterable[Operation], model: Model = key_value_mo
     by_key: dict[str, list[tuple[int, Operation]]] = {}
     for position, operation in enumerate(history):
         if operation.returned is not None and operation.returned < operation.invoked:
-            raise InputError(f"operation {position} returned at {operation.returned}, before {operation.invoked}")
+            raise InputError(
+                f"operation {position} returned at {operation.returned}, before its invocation at {operation.invoked}"
+            )
         by_key.setdefault(operation.key, []).append((position, operation))
     orders: dict[str, list[int]] = {}
     for key, operations in by_key.items():
@@ -123,17 +183,17 @@ _FOREVER: Final = float("inf")
 
 
 def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None, int]:
-    """An order of one key's operations, or None; and how many the longest attempt explained.
+    """Return a linearization of one key's operations or None, and the length of the longest valid order.
 
-    Depth first over what may come next: an operation whose call precedes every return of those
-    that are left. Sets of operations done are bits; a set and state that failed once fail again.
+    The search is depth-first. An operation can come next if no remaining operation returned before its invocation.
+    Sets of linearized operations are bit masks, and each (set, state) pair is explored only once.
     """
     returns = [_FOREVER if op.returned is None else op.returned for op in operations]
     closed = sum(1 << index for index, op in enumerate(operations) if op.returned is not None)
     tried: set[tuple[int, State]] = set()
     order: list[int] = []
     longest = 0
-    # A frame is what is done, and the steps that may come next: operation and state after it.
+    # A stack frame holds the linearized set and the untried (operation, next state) steps.
     frames = [(0, _next_steps(operations, returns, 0, (), model))]
     while frames:
         done, steps = frames[-1]
@@ -158,7 +218,7 @@ def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None
 def _next_steps(
     operations: list[Operation], returns: list[float], done: int, state: State, model: Model
 ) -> list[tuple[int, State]]:
-    """The operations that may be done next with the right answer, and the state after each; the likeliest last."""
+    """Return the (operation, next state) steps that give the observed response, the most promising last."""
     left = [index for index in range(len(operations)) if not done >> index & 1]
     first_return = min((returns[index] for index in left), default=_FOREVER)
     steps, idle = [], []
@@ -171,9 +231,9 @@ def _next_steps(
             continue
         if after == state and operation.returned is not None:
             if _never_writes(operation):
-                # Doing it at once hinders no other: no need to try another order.
+                # A read-only operation cannot invalidate any other, so no other order needs to be tried.
                 return [(index, after)]
-            # A write that changes nothing now may be needed later, once another value was written.
+            # A write that has no effect here may be needed later, after another value is written.
             idle.append((index, after))
         else:
             steps.append((index, after))
@@ -181,5 +241,5 @@ def _next_steps(
 
 
 def _never_writes(operation: Operation) -> bool:
-    """Whether the operation would change no state at all in which its answer is right."""
+    """Return whether the operation is read-only in every state that gives its observed response."""
     return operation.kind in ("get", "read") or (operation.kind == "cas" and operation.answer is False)

@@ -1,7 +1,7 @@
-"""Replication by the million commits: how many a second, and how long each takes.
+"""Monte Carlo simulation of Raft log replication: throughput and commit latency.
 
-The published measurement is one setup away: `log_cabin` for the throughput of thesis ch. 10. For a
-cluster that fails while it replicates, use the laboratory: here the leader stays in office.
+The `log_cabin` preset reproduces the throughput measurements of thesis chapter 10. The leader never changes in
+this model. Use `RaftLab` to study replication under failures.
 """
 
 from __future__ import annotations
@@ -22,20 +22,39 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class ReplicationSetup:
-    """A cluster in office and clients that write; times in ms.
+    """A cluster with a stable leader and closed-loop clients. All times are in milliseconds.
 
-    members        : how many, all of them up
-    clients        : each asks for one write, waits for its answer, and asks for the next
-    delay          : one way between members, uniform between the two
-    loss           : probability that a message between members is lost
-    client_delay   : one way between a client and the leader
-    disk           : a write that is synced, uniform between the two; what comes meanwhile is the next write
-    request_cpu    : the leader's time for each request
-    message_cpu    : a member's time for each message it sends
-    entry_cpu      : the leader's time for each entry sent to each follower
-    heartbeat      : between heartbeats
-    max_inflight   : appends on their way to a follower
-    parallel_write : a leader sends an entry before its own copy is written (thesis §10.2.1), as the core does
+    Parameters
+    ----------
+    members : int, default 3
+        Cluster size, from 1 to 63. All members are up.
+    clients : int, default 1
+        Number of clients, from 1 to 1000. Each sends its next write when it receives a response.
+    delay : tuple of float, default (1.0, 5.0)
+        Range of the uniformly distributed one-way delay between members.
+    loss : float, default 0.0
+        Probability that a message between members is lost. Must be below 1.
+    client_delay : float, default 0.0
+        One-way delay between a client and the leader.
+    disk : tuple of float, default (0.0, 0.0)
+        Range of the uniformly distributed sync latency. Entries that arrive during a sync are batched into the next.
+    request_cpu : float, default 0.0
+        Leader CPU time per client request.
+    message_cpu : float, default 0.0
+        CPU time per message that a member sends.
+    entry_cpu : float, default 0.0
+        Leader CPU time per entry sent to each follower.
+    heartbeat : float, default 20.0
+        Heartbeat interval.
+    max_inflight : int, default 256
+        Maximum number of unacknowledged appends per follower, from 1 to 1000.
+    parallel_write : bool, default True
+        Whether the leader replicates entries while it writes them to its own disk (thesis §10.2.1), as `Raft` does.
+
+    Raises
+    ------
+    InputError
+        If a value is out of range, or the writes of a single member would take no time.
     """
 
     members: int = 3
@@ -53,24 +72,27 @@ class ReplicationSetup:
 
     def __post_init__(self) -> None:
         if not 1 <= self.members <= 63 or not 1 <= self.clients <= 1000:
-            raise InputError(f"members={self.members}, clients={self.clients}: wanted 1 to 63, and 1 to 1000")
+            raise InputError(
+                f"members={self.members}, clients={self.clients}: expected 1 to 63 members and 1 to 1000 clients"
+            )
         for what, (low, high) in (("delay", self.delay), ("disk", self.disk)):
             if not 0.0 <= low <= high < np.inf:
-                raise InputError(f"{what}=({low}, {high}): wanted 0 <= low <= high, both finite")
+                raise InputError(f"{what}=({low}, {high}): expected 0 <= low <= high, both finite")
         for what in ("client_delay", "request_cpu", "message_cpu", "entry_cpu"):
             if not 0.0 <= getattr(self, what) < np.inf:
-                raise InputError(f"{what}={getattr(self, what)}: wanted 0 or more, and finite")
+                raise InputError(f"{what}={getattr(self, what)}: expected a finite value of 0 or more")
         if not 0.0 <= self.loss < 1.0:
-            raise InputError(f"loss={self.loss}: wanted a probability below 1")
+            raise InputError(f"loss={self.loss}: expected a probability below 1")
         if self.heartbeat <= 0.0 or not 1 <= self.max_inflight <= 1000:
             raise InputError(
-                f"heartbeat={self.heartbeat}, max_inflight={self.max_inflight}: wanted more than 0, and 1 to 1000"
+                f"heartbeat={self.heartbeat}, max_inflight={self.max_inflight}: "
+                "expected heartbeat > 0 and max_inflight from 1 to 1000"
             )
         if self.members == 1 and not any((self.client_delay, self.disk[1], self.request_cpu)):
-            raise InputError("a single member to whom nothing takes time would commit for ever at time 0")
+            raise InputError("with a single member, writes would take no time: set client_delay, disk or request_cpu")
 
     def model(self) -> kernels.ReplicationModel:
-        """What the kernel wants."""
+        """Return this setup as input for the compiled replication kernel."""
         return kernels.ReplicationModel(
             self.members, self.clients, float(self.delay[0]), float(self.delay[1]), float(self.loss),
             float(self.client_delay), float(self.disk[0]), float(self.disk[1]), float(self.request_cpu),
@@ -81,11 +103,20 @@ class ReplicationSetup:
 
 @dataclass(frozen=True, eq=False)
 class Replication:
-    """What came of it, one value a write, in the order of the answers; times in ms.
+    """The result of `run_replication`. Each array has one value per write, in order of completion.
 
-    latency     : from a client's asking to its being answered
-    answered_at : since the leader's election
-    messages    : sent in all, those that got lost not counted
+    Parameters
+    ----------
+    setup : ReplicationSetup
+        The simulated cluster.
+    seed : int
+        The random seed.
+    latency : ndarray of float64
+        Time from the client's request to the response, in ms.
+    answered_at : ndarray of float64
+        Time of the response since the leader's election, in ms.
+    messages : int
+        Total number of messages sent, excluding lost messages.
     """
 
     setup: ReplicationSetup
@@ -96,36 +127,54 @@ class Replication:
 
     @property
     def throughput(self) -> float:
-        """Writes a second, without the first tenth, in which the leader comes into its stride."""
+        """Writes per second, excluding the first 10% of the writes as warm-up."""
         first = len(self.answered_at) // 10
         span = self.answered_at[-1] - self.answered_at[first]
         return float(1000.0 * (len(self.answered_at) - 1 - first) / span)
 
     @property
     def mean(self) -> float:
+        """The mean write latency, in ms."""
         return float(self.latency.mean())
 
     def quantile(self, share: float) -> float:
-        """The latency that this share of the writes stayed within."""
+        """Return a quantile of the write latency.
+
+        Parameters
+        ----------
+        share : float
+            The fraction of writes, from 0 to 1.
+
+        Returns
+        -------
+        float
+            The latency, in ms, that this fraction does not exceed.
+        """
         return float(np.quantile(self.latency, share, method="inverted_cdf"))
 
     def __repr__(self) -> str:
         setup = self.setup
         what = f"{setup.members} members, {setup.clients} clients"
-        return f"<Replication by {what}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
+        return f"<Replication with {what}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
     def _repr_html_(self) -> str:
         shares = (0.1, 0.5, 0.9, 0.99)
-        head = "".join(f"<th>{100 * share:g} %</th>" for share in shares)
+        head = "".join(f"<th>p{100 * share:g}</th>" for share in shares)
         cells = "".join(f"<td>{self.quantile(share):,.3g} ms</td>" for share in shares)
         return (
-            f"<p>{len(self.latency):,} writes of {self.setup.clients} clients to {self.setup.members} members, seed "
-            f"{self.seed}: {self.throughput:,.0f} a second, answered within</p>"
+            f"<p>{len(self.latency):,} writes, {self.setup.clients} clients, {self.setup.members} members, seed "
+            f"{self.seed}: {self.throughput:,.0f} writes/s. Write latency:</p>"
             f"<table><tr>{head}<th>mean</th></tr><tr>{cells}<td>{self.mean:,.3g} ms</td></tr></table>"
         )
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a write: write, latency_ms, answered_ms."""
+        """Return the results as a table.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per write, with columns write, latency_ms and answered_ms.
+        """
         import pandas as pd
 
         columns = {"latency_ms": self.latency, "answered_ms": self.answered_at}
@@ -135,28 +184,69 @@ class Replication:
 def run_replication(
     setup: ReplicationSetup, *, writes: int = 10_000, seed: int = 0, horizon: float = np.inf
 ) -> Replication:
-    """Let clients write until so many writes are answered; fewer if the horizon, in ms, comes first.
+    """Simulate client writes until a given number has completed.
 
+    Parameters
+    ----------
+    setup : ReplicationSetup
+        The cluster and its clients.
+    writes : int, default 10000
+        Number of writes to complete, at least 2.
+    seed : int, default 0
+        The random seed.
+    horizon : float, default inf
+        Maximum simulated time, in ms. If it is reached first, the result has fewer writes.
+
+    Returns
+    -------
+    Replication
+        The latency and completion time of each write.
+
+    Raises
+    ------
+    InputError
+        If `writes` is less than 2.
+
+    Examples
+    --------
     >>> run = run_replication(ReplicationSetup(members=3, delay=(1.0, 1.0)), writes=100)
-    >>> run.latency[:3].tolist()  # ms to a follower and back; the first write waits until it has been heard of
+    >>> run.latency[:3].tolist()  # one round trip in ms; the first write also waits for the leader's probe
     [4.0, 2.0, 2.0]
     """
     if writes < 2:
-        raise InputError(f"writes={writes}: wanted two at least")
+        raise InputError(f"writes={writes}: expected at least 2")
     latency, answered_at = np.empty(writes), np.empty(writes)
     done, sent, dropped = kernels.run_replication(setup.model(), np.uint64(seed), float(horizon), latency, answered_at)
-    assert dropped == 0, f"{dropped} messages found no room"
+    assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
     return Replication(setup, seed, latency[:done], answered_at[:done], sent)
 
 
 def log_cabin(
     members: int, clients: int, *, writes: int = 20_000, seed: int = 0, parallel_write: bool = True
 ) -> Replication:
-    """Writes of 1 KiB as the thesis measured them (ch. 10): 1 GbE, an SSD that takes 0.25 ms.
+    """Simulate the LogCabin benchmark of thesis chapter 10: 1 KiB writes, 1 GbE, and an SSD with 0.25 ms syncs.
 
-    The processor's times are fitted to what it measured with 100 clients; the rest follows from them. One client's
-    and a hundred clients' throughputs come out within a tenth; ten clients' 14 to 39 % above what was measured, which
-    no constant cost explains that leaves the others as they are.
+    The CPU costs are fitted to the measurements with 100 clients. Throughput is within 10% of the measurements for
+    1 and 100 clients, but 14 to 39% too high for 10 clients. No constant cost removes that error without changing
+    the other results.
+
+    Parameters
+    ----------
+    members : int
+        Cluster size.
+    clients : int
+        Number of closed-loop clients.
+    writes : int, default 20000
+        Number of writes to complete.
+    seed : int, default 0
+        The random seed.
+    parallel_write : bool, default True
+        Whether the leader replicates entries while it writes them to its own disk.
+
+    Returns
+    -------
+    Replication
+        The latency and completion time of each write.
     """
     setup = ReplicationSetup(
         members, clients, delay=(0.11, 0.15), client_delay=0.215, disk=(0.22, 0.28), request_cpu=0.034,

@@ -1,4 +1,4 @@
-"""Seeded draws, a stream of its own for each purpose."""
+"""Seeded random streams, one per purpose."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ Item = TypeVar("Item")
 
 
 class Dice:
-    """Draws that are a function of seed and purpose, so that one more draw here shifts none elsewhere.
+    """A random stream determined by a seed and a purpose, so that extra draws do not affect other streams.
 
-    Drawn from numpy in blocks: one by one each would cost a microsecond.
+    Values are drawn from NumPy in blocks, because a single draw costs about a microsecond.
     """
 
     def __init__(self, seed: int, purpose: str) -> None:
@@ -23,7 +23,7 @@ class Dice:
         self._block: list[float] = []
 
     def uniform(self) -> float:
-        """From [0, 1)."""
+        """Return a uniform value in [0, 1)."""
         if not self._block:
             self._block = self._generator.random(256).tolist()
         return self._block.pop()
@@ -32,11 +32,11 @@ class Dice:
         return probability > 0.0 and self.uniform() < probability
 
     def between(self, low: int, high: int) -> int:
-        """A whole number from low to high, both possible."""
+        """Return a uniform integer from `low` to `high` inclusive."""
         return low + int(self.uniform() * (high - low + 1))
 
     def exponential(self, mean: int) -> int:
-        """A whole number, exponentially distributed."""
+        """Return an exponentially distributed value, rounded down to an integer."""
         return int(-mean * log1p(-self.uniform()))
 
     def pick(self, items: Sequence[Item]) -> Item:

@@ -1,4 +1,4 @@
-"""What came of a schedule in the Raft laboratory: the verdict, and tidy frames of all that happened."""
+"""The result of a `RaftLab` run: its verdict, and its trace as DataFrames."""
 
 from __future__ import annotations
 
@@ -23,10 +23,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Violation:
-    """A rule that was broken, and when.
+    """A violation of a safety or liveness property.
 
-    rule : an invariant's name; `linearizability`; `liveness` when calm brought no leader or no commit; or
-           `refusal` when a member's own checks stopped it
+    Parameters
+    ----------
+    rule : str
+        The name of a safety invariant, such as "election safety"; "linearizability"; "liveness" if the cluster did
+        not recover after the faults; or "refusal" if an internal check of a member failed.
+    text : str
+        A description of the violation.
+    at_ns : int
+        The time at which it was detected, in ns.
     """
 
     rule: str
@@ -35,7 +42,7 @@ class Violation:
 
 
 class MemberLog(NamedTuple):
-    """A member's log at the end: entries behind `base_index` with the term of each."""
+    """A member's final log. `terms` has the term of each entry after `base_index`."""
 
     member: str
     up: bool
@@ -46,7 +53,7 @@ class MemberLog(NamedTuple):
 
 
 class Leadership(NamedTuple):
-    """A time in which the same members led; leaders is empty where nobody did."""
+    """An interval with a constant set of leaders, which may be empty."""
 
     from_ns: int
     until_ns: int
@@ -55,7 +62,25 @@ class Leadership(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class LabRun:
-    """What came of one schedule."""
+    """The result of running one schedule in a `RaftLab`.
+
+    Parameters
+    ----------
+    schedule : Schedule
+        The schedule that was run.
+    config : RaftConfig
+        The protocol options.
+    violation : Violation or None
+        The first violation, or None if all checks passed.
+    record : Record
+        The raw trace of role changes, messages and applied entries.
+    history : tuple of Operation
+        The client operations, including those that got no response.
+    ended_ns : int
+        The time at which the run ended, in ns.
+    logs : tuple of MemberLog, default ()
+        The final log of each member.
+    """
 
     schedule: Schedule
     config: RaftConfig
@@ -67,17 +92,17 @@ class LabRun:
 
     @cached_property
     def linearizable(self) -> Verdict:
-        """Whether what clients were answered could have happened one request at a time."""
+        """The `Verdict` on whether the client history is linearizable."""
         return check_linearizable(self.history)
 
     @property
     def members(self) -> tuple[str, ...]:
-        """All members, those that wait to be added too."""
+        """The names of all members, including spares."""
         return (*self.schedule.members, *self.schedule.spares)
 
     @property
     def plot(self) -> LabPlots:
-        """Its pictures: `run.plot.timeline()` and others."""
+        """The plots of this run, such as `run.plot.timeline()`."""
         from k8slab.analysis.raft.plots import LabPlots
 
         return LabPlots(self)
@@ -85,7 +110,13 @@ class LabRun:
     # -- frames ----------------------------------------------------------------
 
     def events(self) -> pd.DataFrame:
-        """One row an event, in order: at_ns, event (action, role, request or answer), member, term, detail."""
+        """Return all actions, role changes, requests and responses in time order.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns at_ns, event ("action", "role", "request" or "answer"), member, term and detail.
+        """
         rows = sorted(self._events(), key=lambda row: row[0])
         return _frame(rows, ("at_ns", "event", "member", "term", "detail"))
 
@@ -103,11 +134,24 @@ class LabRun:
                 yield operation.returned, "answer", "", 0, f"{asked} = {operation.answer}"
 
     def roles(self) -> pd.DataFrame:
-        """One row each time a member took another role or term: at_ns, member, role (`down` too), term."""
+        """Return each change of a member's role or term.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns at_ns, member, role ("down" for a crashed member) and term.
+        """
         return _frame(self.record.roles, ("at_ns", "member", "role", "term"))
 
     def elections(self) -> pd.DataFrame:
-        """One row an election won: term, leader, stood_ns, elected_ns, without_leader_ns before it."""
+        """Return each successful election.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns term, leader, stood_ns (start of the campaign), elected_ns and without_leader_ns (the preceding time
+            without a leader).
+        """
         rows, stood, led_until, leaders = [], dict[str, int](), 0, set[str]()
         for change in self.record.roles:
             if change.member in leaders:
@@ -125,15 +169,33 @@ class LabRun:
         return _frame(rows, ("term", "leader", "stood_ns", "elected_ns", "without_leader_ns"))
 
     def messages(self) -> pd.DataFrame:
-        """One row a message: sent_ns, arrived_ns (-1 if lost), source, target, kind, term."""
+        """Return each message between members.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns sent_ns, arrived_ns (-1 if lost), source, target, kind and term.
+        """
         return _frame(self.record.messages, ("sent_ns", "arrived_ns", "source", "target", "kind", "term"))
 
     def commits(self) -> pd.DataFrame:
-        """One row each time a member applied an entry: at_ns, member, index, term."""
+        """Return each application of an entry by a member.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns at_ns, member, index and term.
+        """
         return _frame(self.record.commits, ("at_ns", "member", "index", "term"))
 
     def operations(self) -> pd.DataFrame:
-        """One row a client's request: client, kind, key, argument, answer, invoked_ns, returned_ns (-1 if never)."""
+        """Return each client request.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns client, kind, key, argument, answer, invoked_ns and returned_ns (-1 if there was no response).
+        """
         rows = [
             (op.client, op.kind, op.key, op.argument, op.answer, op.invoked, -1 if op.returned is None else op.returned)
             for op in self.history
@@ -141,7 +203,13 @@ class LabRun:
         return _frame(rows, ("client", "kind", "key", "argument", "answer", "invoked_ns", "returned_ns"))
 
     def leadership(self) -> pd.DataFrame:
-        """One row a time in which the same members led: from_ns, until_ns, leader (missing without), leaders."""
+        """Return each interval with a constant set of leaders.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns from_ns, until_ns, leader (comma-separated names, missing if none) and leaders (their count).
+        """
         rows = [
             (span.from_ns, span.until_ns, ",".join(span.leaders) or None, len(span.leaders))
             for span in self._leadership
@@ -163,12 +231,18 @@ class LabRun:
         return tuple(spans)
 
     def availability(self) -> float:
-        """The share of the time in which some member that was up led."""
+        """Return the fraction of the run in which at least one running member was leader."""
         led = sum(span.until_ns - span.from_ns for span in self._leadership if span.leaders)
         return led / self.ended_ns if self.ended_ns else 0.0
 
     def commit_latency(self) -> pd.DataFrame:
-        """One row a write that was answered: client, kind, key, invoked_ns, latency_ns."""
+        """Return each completed write.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns client, kind, key, invoked_ns and latency_ns.
+        """
         rows = [
             (op.client, op.kind, op.key, op.invoked, op.returned - op.invoked)
             for op in self.history
@@ -177,13 +251,13 @@ class LabRun:
         return _frame(rows, ("client", "kind", "key", "invoked_ns", "latency_ns"))
 
     def commit_latency_ns(self) -> np.ndarray[Any, np.dtype[np.int64]]:
-        """From request to answer, of those that were answered and wrote."""
+        """Return the request-to-response latency of each completed write, in ns, as an array."""
         return np.asarray(self.commit_latency()["latency_ns"], dtype=np.int64)
 
-    # -- for people ------------------------------------------------------------
+    # -- display ---------------------------------------------------------------
 
     def __repr__(self) -> str:
-        verdict = "no rule broken" if self.violation is None else f"broke {self.violation.rule}"
+        verdict = "no violation" if self.violation is None else f"violated {self.violation.rule}"
         return f"<LabRun seed {self.schedule.seed}: {len(self.members)} members, {verdict}>"
 
     def _repr_html_(self) -> str:
@@ -192,23 +266,23 @@ class LabRun:
         elected = sum(change.role == "leader" for change in self.record.roles)
         broken = self.violation
         facts = {
-            "rules": f"{broken.rule} at {broken.at_ns / MS:,.1f} ms: {broken.text}" if broken else "none broken",
+            "violation": f"{broken.rule} at {broken.at_ns / MS:,.1f} ms: {broken.text}" if broken else "none",
             "members": ", ".join(self.members),
-            "virtual time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
-            "leaders elected": f"{elected:,}, and one led for {100 * self.availability():.1f} % of the time",
+            "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
+            "leaders elected": f"{elected:,}; a leader existed {100 * self.availability():.1f} % of the time",
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
-            "median write": f"{np.median(waits) / MS:,.1f} ms" if len(waits) else "none was answered",
+            "median write latency": f"{np.median(waits) / MS:,.1f} ms" if len(waits) else "no completed writes",
         }
         rows = "".join(
             f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"
             for name, text in facts.items()
         )
-        return f"<table>{rows}</table><p>Pictures: <code>.plot</code>; frames: <code>.events()</code> and others.</p>"
+        return f"<table>{rows}</table><p>Plots: <code>.plot</code>; frames: <code>.events()</code> and others.</p>"
 
 
 def logs_of(world: World) -> tuple[MemberLog, ...]:
-    """Every member's log as it is now."""
+    """Return the current log of every member."""
     return tuple(
         MemberLog(
             member.name,
@@ -226,6 +300,6 @@ def _frame(rows: list[Any], columns: tuple[str, ...]) -> pd.DataFrame:
     import pandas as pd
 
     frame = pd.DataFrame(rows, columns=list(columns))
-    # Without rows pandas takes every column for objects.
+    # pandas would give every column of an empty frame the object dtype.
     numbers = [name for name in columns if name.endswith("_ns") or name in ("term", "index", "leaders", "client")]
     return frame.astype(dict.fromkeys(numbers, "int64")) if frame.empty else frame

@@ -1,8 +1,8 @@
-"""The state machine on top of the laboratory's log: keys with values, and each client's last request.
+"""The key-value state machine that `RaftLab` replicates.
 
-A client repeats a request until it is answered, so the log may hold it twice. The machine
-remembers each client's last serial number and answer, and answers again without doing it
-again (Raft §8, thesis §6.3): exactly once.
+A client retries a request until it gets a response, so the log may contain duplicates. The state machine stores
+each client's latest serial number and response, and answers a duplicate without applying it again. This gives
+exactly-once semantics (Raft §8, thesis §6.3).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ Values = tuple[int, ...]
 
 
 class Command(NamedTuple):
-    """What a client asks: put replaces a key's values by one, append adds one; get only reads."""
+    """A client command: put replaces a key's values with one value, append adds one, and get reads them."""
 
     client: int
     serial: int
@@ -23,9 +23,9 @@ class Command(NamedTuple):
 
 
 class KeyValueMachine:
-    """Deterministic: the same commands in the same order give the same state, everywhere.
+    """A deterministic key-value store with client sessions.
 
-    sessions : remember what was done for whom; without, a repeated request is done again
+    If `sessions` is False, a retried request is applied again.
 
     >>> machine = KeyValueMachine()
     >>> append = Command(client=1, serial=1, kind="append", key="x", value=7)
@@ -39,7 +39,7 @@ class KeyValueMachine:
         self.sessions = sessions
 
     def apply(self, command: Command) -> Values:
-        """Do what a command asks, unless it has been done; the key's values then."""
+        """Apply a command unless it is a duplicate, and return the response: the key's values."""
         serial, answer = self.last.get(command.client, (0, ()))
         if self.sessions and command.serial <= serial:
             return answer
@@ -56,7 +56,7 @@ class KeyValueMachine:
         return self.values.get(key, ())
 
     def image(self) -> tuple[dict[str, Values], dict[int, tuple[int, Values]]]:
-        """A copy for a snapshot."""
+        """Return a copy of the state for a snapshot."""
         return dict(self.values), dict(self.last)
 
     def restore(self, image: tuple[dict[str, Values], dict[int, tuple[int, Values]]]) -> None:

@@ -1,4 +1,4 @@
-"""The store of a simulated cluster: a few Raft members, what it takes to commit, and when nobody leads them."""
+"""A model of the cluster's etcd store: commit latency, member failures and intervals without a leader."""
 
 from __future__ import annotations
 
@@ -24,27 +24,47 @@ _LOSS_KEYS: Final = ("at", "duration", "members")
 
 @dataclass(frozen=True, kw_only=True)
 class Store:
-    """Where a simulated cluster keeps what its control loops decide, as Kubernetes does in etcd.
+    """A replicated store, like etcd, through which the controllers of a simulation write.
 
-    A loop's turn takes effect when a majority has it on disk: then it reads, decides and acts. What comes to be
-    decided until then is committed along with it, as in one batch. While no member leads, nothing takes effect: pods
-    run on, end and fail, nodes come and go, but nobody is bound, evicted, scaled or healed. All loops from node
-    lifecycle to scheduler write through the store; kubelets, and failure detectors' ears, need it not.
+    A controller run takes effect once a majority of members has persisted it. At that time the controller reads the
+    state, decides and acts, so work that arrives in the meantime joins the same batch. While the store has no leader,
+    pods still run, finish and fail, and nodes still join and leave, but nothing is bound, evicted, scaled or repaired.
+    All controllers from the node lifecycle controller to the scheduler write through the store. Kubelets and the
+    heartbeat input of failure detectors bypass it.
 
-    Kubelets renew their leases in etcd too, and can't while nobody leads; but whoever judges nodes by them loses its
-    own lease then (kube-controller-manager after 10 s), and once elected again has patience with every node anew. So
-    here leases are heard without the store: its leaderless time makes no node suspect.
+    Parameters
+    ----------
+    members : int, default 3
+        Number of Raft members: an odd number from 1 to 63.
+    fsync : duration or pair of durations, default ("1ms", "5ms")
+        Disk write latency: a constant, or the range of a uniform distribution.
+    network : duration or pair of durations, default ("200us", "1ms")
+        One-way delay between members, in the same form.
+    election_timeout : duration, default "1s"
+        Minimum election timeout. Each timeout is between this value and twice this value. The default is etcd's.
+    heartbeat : duration, default "100ms"
+        The leader's heartbeat interval, less than `election_timeout`. The default is etcd's.
+    mtbf : duration, optional
+        Mean of a member's exponentially distributed uptime. By default, members do not fail at random.
+    repair : duration, default "1m"
+        Mean of a member's exponentially distributed downtime after a random failure.
+    losses : sequence of mapping, default ()
+        Scheduled outages. Each has the keys "at", "duration" and optionally "members", the number of members that
+        fail (default 1). The leader fails first.
 
-    members          : how many; an odd number
-    fsync            : how long a member's disk takes for a write, uniform between the two; or one length of time
-    network          : one way between members, likewise
-    election_timeout : a member's patience is between this and twice as much; etcd's is 1 s
-    heartbeat        : of the leader; etcd's is 100 ms
-    mtbf             : mean time that a member stays up, exponential; None for members that never fail by chance
-    repair           : mean time that it is down then, exponential
-    losses           : exactly these: mappings with `at`, `duration`, and how many `members` are lost, the leader
-                       first (1)
+    Raises
+    ------
+    InputError
+        If a value is invalid.
 
+    Notes
+    -----
+    In Kubernetes, kubelets cannot renew their node leases while etcd has no leader. However, kube-controller-manager
+    then loses its own lease after 10 s, and restarts the grace period of every node when it is reelected. Node leases
+    therefore bypass this model, and a store outage never marks a node as unhealthy.
+
+    Examples
+    --------
     >>> Store(members=5, losses=[{"at": "1h", "duration": "10m"}]).majority
     3
     """
@@ -61,46 +81,79 @@ class Store:
     def __post_init__(self) -> None:
         members = self.members
         if isinstance(members, bool) or not isinstance(members, int) or not 1 <= members <= 63 or members % 2 == 0:
-            raise InputError(f"store, members: {members!r}; wanted an odd number from 1 to 63")
+            raise InputError(f"store, members: {members!r}; expected an odd number from 1 to 63")
         for key in ("fsync", "network"):
             self.ns_range(key)
         for key in ("election_timeout", "heartbeat", "repair", *(("mtbf",) if self.mtbf is not None else ())):
             duration_ns(getattr(self, key), f"store, {key}", least_ns=1)
         if self.ns("heartbeat") >= self.ns("election_timeout"):
-            wanted = f"wanted less than the election_timeout, {self.election_timeout!r}"
+            wanted = f"expected less than election_timeout, {self.election_timeout!r}"
             raise InputError(f"store, heartbeat: {self.heartbeat!r}; {wanted}")
         for number in range(len(self.losses)):
             self.loss(number)
 
     @property
     def majority(self) -> int:
-        """So many must have a write."""
+        """The quorum size: the number of members that must persist a write."""
         return self.members // 2 + 1
 
     def ns(self, key: str) -> int:
-        """The nanoseconds of a field that is a length of time."""
+        """Return a duration field in nanoseconds.
+
+        Parameters
+        ----------
+        key : str
+            The name of the field, such as "heartbeat".
+
+        Returns
+        -------
+        int
+            The duration, in ns.
+        """
         return duration_ns(getattr(self, key), f"store, {key}")
 
     def ns_range(self, key: str) -> tuple[int, int]:
-        """The two ends of a field that is one length of time, or a least and a greatest."""
+        """Return a range field in nanoseconds.
+
+        Parameters
+        ----------
+        key : {"fsync", "network"}
+            The name of the field.
+
+        Returns
+        -------
+        low, high : int
+            The minimum and maximum, in ns. They are equal if the field is a single duration.
+        """
         given = getattr(self, key)
         ends = tuple(given) if isinstance(given, Sequence) and not isinstance(given, str) else (given, given)
         if len(ends) != 2:
-            raise InputError(f"store, {key}: {given!r}; wanted one length of time, or a least and a greatest")
+            raise InputError(f"store, {key}: {given!r}; expected a duration or a (minimum, maximum) pair")
         low, high = (duration_ns(end, f"store, {key}") for end in ends)
         if low > high:
-            raise InputError(f"store, {key}: the least, {ends[0]!r}, is above the greatest, {ends[1]!r}")
+            raise InputError(f"store, {key}: the minimum, {ends[0]!r}, exceeds the maximum, {ends[1]!r}")
         return low, high
 
     def loss(self, number: int) -> tuple[int, int, int]:
-        """A listed loss: at_ns, duration_ns, members."""
+        """Return a scheduled outage.
+
+        Parameters
+        ----------
+        number : int
+            An index into `losses`.
+
+        Returns
+        -------
+        at_ns, duration_ns, members : int
+            The start and the duration in ns, and the number of members that fail.
+        """
         event, where = self.losses[number], f"store, losses[{number}]"
         for key in event:
             if key not in _LOSS_KEYS:
                 raise UnknownName("key", key, _LOSS_KEYS, f"in {where}.")
         for key in ("at", "duration"):
             if key not in event:
-                raise InputError(f"{where}: no {key!r}; wanted a time such as '10m'")
+                raise InputError(f"{where}: missing {key!r}; expected a duration such as '10m'")
         count = event.get("members", 1)
         check_integer(count, f"{where}: members", 1, self.members)
         at = duration_ns(event["at"], f"{where}, at")
@@ -108,7 +161,7 @@ class Store:
 
 
 class Leaderless(NamedTuple):
-    """A time in which nobody led; end_ns is NEVER if it doesn't end."""
+    """An interval without a leader. `end_ns` is `NEVER` if it does not end."""
 
     start_ns: int
     end_ns: int
@@ -116,13 +169,13 @@ class Leaderless(NamedTuple):
 
 
 class StoreRun:
-    """One run's store: its leaderless times, laid out beforehand, and how long each commit takes.
+    """The store of one run: precomputed intervals without a leader, and sampled commit latencies.
 
-    Members fail, return and are elected in one small calendar; how long an election takes is drawn from the compiled
-    model of elections under these timeouts and delays, with PreVote and CheckQuorum, as etcd has them.
+    A small event calendar simulates failures, repairs and elections in advance. Election times are sampled from the
+    compiled election model with the store's timeouts and delays, and with PreVote and CheckQuorum as in etcd.
 
-    leaderless : in order, apart from one another
-    up         : (at_ns, members that are up from then on), in order
+    leaderless : disjoint intervals, in time order
+    up         : (at_ns, number of members up from that time), in time order
     """
 
     def __init__(
@@ -141,7 +194,7 @@ class StoreRun:
     # -- commits -------------------------------------------------------------------------
 
     def commit_ns(self, now_ns: int) -> tuple[int, int]:
-        """When a write that is asked for now is committed, NEVER if it isn't; and how often it had to be begun anew."""
+        """Return the commit time of a write requested at `now_ns` (or `NEVER`) and its retry count."""
         begun_ns, again = now_ns, 0
         while True:
             begun_ns = self._next_leader_ns(begun_ns)
@@ -151,7 +204,7 @@ class StoreRun:
             place = int(np.searchsorted(self._starts, begun_ns, side="right"))
             if place == len(self._starts) or self._starts[place] > done_ns:
                 return done_ns, again
-            # Lost with its leader: a client asks again once there is another.
+            # The leader failed before the commit, so the client retries with the next leader.
             begun_ns, again = int(self._starts[place]), again + 1
 
     def _next_leader_ns(self, at_ns: int) -> int:
@@ -165,7 +218,7 @@ class StoreRun:
             block += reversed(commit_latencies(self.store, up, _BLOCK, self._latencies).tolist())
         return block.pop()
 
-    # -- members, beforehand -----------------------------------------------------------------
+    # -- precomputed failures and elections --------------------------------------------------
 
     def _live(self, until_ns: int) -> None:
         members = set(range(self.store.members))
@@ -176,7 +229,7 @@ class StoreRun:
             if what == "loss":
                 chosen = [leader, *sorted(members - {leader})] if leader >= 0 else sorted(members)
                 lost = members.intersection(chosen[:subject])
-                # Once back, each draws its next failure anew: the one drawn before is void.
+                # Cancel pending failures of these members. Each draws a new failure time when it recovers.
                 calendar = [event for event in calendar if event[2] != "down" or event[3] not in lost]
                 calendar += [(at_ns, 1, "down", member, lasting_ns) for member in lost]
                 heapify(calendar)
@@ -199,7 +252,7 @@ class StoreRun:
             if leader < 0 and not enough:
                 cause = "quorum lost"
             if leader < 0 and what != "elected":
-                # Whoever was standing starts anew: with another number of members it is another election.
+                # The number of live members has changed, so any election in progress starts over.
                 elections += 1
                 if enough:
                     wait_ns = self._election_ns(self.store.members - len(members))
@@ -229,7 +282,7 @@ class StoreRun:
             heappush(calendar, (at_ns, 1, "down", member, lasting_ns))
 
     def _election_ns(self, dead: int) -> int:
-        """How long after the leader's end the others have heard the next one."""
+        """Sample the time from the loss of the leader until all live members know the new one."""
         drawn = self._elections.setdefault(dead, [])
         if not drawn:
             drawn += self._drawn_elections(dead)
@@ -238,14 +291,14 @@ class StoreRun:
     def _drawn_elections(self, dead: int) -> list[float]:
         store = self.store
         if store.members == 1:
-            # Alone it stands for election at once, and has to write that down.
+            # A single member elects itself at once, after one disk write.
             low, high = store.ns_range("fsync")
             return [float(time) / _MS for time in self._faults.uniform(low, high, 64)]
         from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 
         patience, disk = store.ns("election_timeout") / _MS, sum(store.ns_range("fsync")) / 2 / _MS
         low, high = store.ns_range("network")
-        # If nobody is down any more, a leader died and is back, or a quorum is: all begin with fresh timers.
+        # With no member down, the old leader or the quorum has just recovered, so all timers start fresh.
         setup = ElectionSetup(
             members=store.members, dead=dead, timeout=(patience, 2 * patience), heartbeat=store.ns("heartbeat") / _MS,
             delay=(low / _MS, high / _MS), candidate_disk=disk, voter_disk=disk, pre_vote=True, check_quorum=True,
@@ -256,16 +309,16 @@ class StoreRun:
         if not drawn:
             raise InputError(
                 f"store: with election_timeout={store.election_timeout!r}, network={store.network!r} and "
-                f"fsync={store.fsync!r} nobody is ever elected; wanted a longer election_timeout"
+                f"fsync={store.fsync!r} no leader is ever elected; increase election_timeout"
             )
         return drawn
 
 
 def commit_latencies(store: Store, up: int, count: int, rng: np.random.Generator) -> npt.NDArray[np.int64]:
-    """int64[count]: how long writes take of which nothing is known but that a leader takes them in, in ns.
+    """Sample `count` independent commit latencies with `up` members running, as int64 nanoseconds.
 
-    The leader writes while it sends; each follower writes and answers. Committed is what a majority of all members
-    has, dead ones too (Raft §5.3; the leader's own write beside the sending is thesis §10.2.1).
+    The leader writes to disk while it replicates (thesis §10.2.1), and each follower writes and then responds. A write
+    commits when a majority of all members, including those that are down, has persisted it (Raft §5.3).
     """
     assert store.majority <= up <= store.members, f"{up} of {store.members} members are up: no majority"
     fsync, way = store.ns_range("fsync"), store.ns_range("network")

@@ -1,7 +1,7 @@
-"""A Raft cluster in virtual time: members, disks, a network, clients, and one calendar of events.
+"""A discrete-event simulation of a Raft cluster with its disks, network and clients.
 
-Every event is handled to its end before the next one, in the order of (time, arrival), so a
-run is a function of its schedule and configuration.
+Events run to completion, ordered by time and then by insertion. A run therefore depends only on its schedule and
+configuration.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _RETRY_NS: Final = 400 * MS
 
 
 class RoleChange(NamedTuple):
-    """A member has another role, or is in another term, from now on."""
+    """A change of a member's role or term."""
 
     at_ns: int
     member: str
@@ -50,7 +50,7 @@ class RoleChange(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """A message's way; arrived_ns is -1 if it was lost."""
+    """A sent message. `arrived_ns` is -1 if it was lost."""
 
     sent_ns: int
     arrived_ns: int
@@ -61,7 +61,7 @@ class Delivery(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """A member learned that an entry is committed."""
+    """A member applied a committed entry."""
 
     at_ns: int
     member: str
@@ -71,9 +71,9 @@ class Commit(NamedTuple):
 
 @dataclass
 class Record:
-    """What happened, in order.
+    """The trace of a run, in time order.
 
-    helped : whether an operator had to hand snapshots over for the cluster to elect anybody
+    helped : whether a simulated operator had to install snapshots before a leader could be elected
     """
 
     roles: list[RoleChange]
@@ -84,13 +84,16 @@ class Record:
 
 
 class LabMember:
-    """A member with its disk and state machine; up or down."""
+    """A simulated member with its disk and state machine.
+
+    `life` is the incarnation number, which invalidates events from before a crash. `slow` multiplies sync latency.
+    """
 
     def __init__(self, name: str, first: Membership, config: RaftConfig, sessions: bool) -> None:
         self.name = name
         self.config = config
         self.store = MemoryLogStore()
-        # As if every first member had installed the same empty snapshot: they agree on who they are.
+        # Bootstrap all initial members from the same empty snapshot, so that they agree on the membership.
         if name in first.members:
             self.store = MemoryLogStore(Snapshot(1, 1, first, KeyValueMachine().image()))
             self.store.hard_state = HardState(1, "", 1)
@@ -101,7 +104,7 @@ class LabMember:
         self.start()
 
     def start(self) -> None:
-        """Come up with what is stored, and nothing else."""
+        """Start from the stored state and discard all volatile state."""
         hard_state, log = self.store.load()
         kept = self.store.snapshot
         self.raft = Raft(
@@ -130,7 +133,7 @@ class LabMember:
 
 
 class Client:
-    """Asks one request at a time, and again until it is answered; first whoever answered it last."""
+    """A client with one request in progress, retried until answered. It tries its last responder first."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -142,7 +145,7 @@ class Client:
 
 
 class World:
-    """The cluster and everything around it."""
+    """The simulated cluster, its network, its clients and the event calendar."""
 
     def __init__(self, schedule: Schedule, config: RaftConfig, *, sessions: bool = True, watch: bool = True) -> None:
         self.schedule = schedule
@@ -168,10 +171,10 @@ class World:
         for action in schedule.actions:
             self._at(action.at_ns, self.act, action)
 
-    # -- the calendar ----------------------------------------------------------
+    # -- event calendar --------------------------------------------------------
 
     def run_until(self, at_ns: int) -> None:
-        """Handle every event up to a time."""
+        """Process all events up to and including `at_ns`."""
         calendar = self._calendar
         while calendar and calendar[0][0] <= at_ns:
             self.now, _, handle, arguments = heappop(calendar)
@@ -195,10 +198,10 @@ class World:
             member.raft.tick()
             self._work(member)
 
-    # -- a member's work: store, then send, then apply ---------------------------
+    # -- Ready processing: persist, respond, apply -------------------------------
 
     def _work(self, member: LabMember) -> None:
-        """Let a member do what it has to, until it is done or waits for its disk."""
+        """Process a member's `Ready` batches until none is left or a disk sync is in progress."""
         raft = member.raft
         while member.up and member.writing is None and raft.has_ready:
             ready = raft.ready()
@@ -234,7 +237,7 @@ class World:
             self._apply(member, entry)
         member.raft.advance(ready)
         if any(isinstance(entry.data, MembershipChange) for entry in ready.committed):
-            # An older snapshot doesn't know the new members, who would have no part in it and refuse it.
+            # Take a new snapshot, because a new member rejects one whose membership does not include it.
             self._keep_snapshot(member)
         member.reads.extend((read.index, read.context) for read in ready.reads)
         self._answer_reads(member)
@@ -266,7 +269,7 @@ class World:
             self.invariants.started(member.raft)
         self._observe(member)
 
-    # -- the network -------------------------------------------------------------
+    # -- network -----------------------------------------------------------------
 
     def _send(self, member: LabMember, message: Message) -> None:
         if self.invariants is not None:
@@ -292,7 +295,7 @@ class World:
             self._tell_of_snapshot(member, message.target, failed=True)
 
     def _tell_of_snapshot(self, sender: LabMember, target: str, *, failed: bool) -> None:
-        """A snapshot goes over a connection of its own, whose end the sender notices."""
+        """Schedule a status report. A snapshot uses its own connection, so the sender sees the result."""
         self._at(self.now + _RETRY_NS, self._snapshot_over, sender, sender.life, target, failed)
 
     def _snapshot_over(self, sender: LabMember, life: int, target: str, failed: bool) -> None:
@@ -301,7 +304,7 @@ class World:
             self._work(sender)
 
     def deliver(self, message: Message) -> None:
-        """Let a message arrive now."""
+        """Deliver a message now."""
         member = self.members[message.target]
         if message.kind == "snapshot":
             self._tell_of_snapshot(self.members[message.source], message.target, failed=not member.up)
@@ -312,7 +315,7 @@ class World:
     # -- actions -----------------------------------------------------------------
 
     def act(self, action: Action) -> None:
-        """Do what an action says; what makes no sense now, such as to crash a member that is down, does nothing."""
+        """Perform an action. An action that does not apply, such as crashing a member that is down, is ignored."""
         if isinstance(action, Crash):
             self._crash(action)
         elif isinstance(action, Isolate):
@@ -333,7 +336,7 @@ class World:
             self._ask_a_member(action)
 
     def _named(self, name: str) -> str:
-        """A member's name; there may be no leader to be meant."""
+        """Resolve `LEADER` to the current leader, or "" if there is none. Other names are unchanged."""
         return self.leader if name == LEADER else name
 
     def _crash(self, action: Crash) -> None:
@@ -348,7 +351,7 @@ class World:
         self._observe(member)
 
     def _tear(self, member: LabMember, ready: Ready) -> None:
-        """A part of what was being written is on the disk: its beginning, and no commit index beyond it."""
+        """Simulate a torn write: store a prefix of the entries, and no commit index beyond that prefix."""
         count = 0 if ready.snapshot is not None else self._chances["disk"].between(0, len(ready.entries))
         entries = ready.entries[:count]
         state = ready.hard_state
@@ -358,7 +361,7 @@ class World:
         member.store.save(ready._replace(hard_state=state, snapshot=None, entries=entries))
 
     def restart(self, name: str) -> None:
-        """Start a member that is down."""
+        """Restart a member if it is down."""
         member = self.members.get(name)
         if member is not None and not member.up:
             member.start()
@@ -374,7 +377,7 @@ class World:
         self._blocked |= {pair for other in self.members for pair in ((name, other), (other, name))}
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Restore all network links."""
         self._blocked.clear()
 
     def _partition(self, groups: tuple[tuple[str, ...], ...]) -> None:
@@ -400,10 +403,10 @@ class World:
         self._work(member)
 
     def _change(self, member: LabMember, action: ChangeMembers) -> None:
-        """Ask for a change that can be made; an operator checks that first, and so does the core.
+        """Propose a membership change if it is valid, as a careful operator would.
 
-        No leader is asked to leave a cluster of two: a change counts from when it is applied, and if
-        the other one doesn't learn that it is, it needs the vote of the one that left (thesis §4.2.2).
+        The leader is never removed from a two-member cluster. A change takes effect when it is applied, so a remaining
+        member that misses the commit would still need the vote of the removed one (thesis §4.2.2).
         """
         changes = tuple(replace(change, member=self._named(change.member)) for change in action.changes)
         try:
@@ -427,7 +430,7 @@ class World:
 
     @property
     def leader(self) -> str:
-        """The leader with the highest term, "" for none."""
+        """The running leader with the highest term, or "" if there is none."""
         leaders = [(m.raft.term, m.name) for m in self.members.values() if m.up and m.raft.role == "leader"]
         return max(leaders)[1] if leaders else ""
 
@@ -450,7 +453,7 @@ class World:
         self._ask(client, client.serial)
 
     def _ask(self, client: Client, serial: int) -> None:
-        """Ask the leader one believes in, or anybody; ask again if there is no answer in time."""
+        """Send the current request to the presumed leader or a random member, and schedule a retry."""
         command = client.current
         if command is None or command.serial != serial:
             return
@@ -486,7 +489,7 @@ class World:
             return
         self.history.append(_operation(command, client.invoked_ns, self.now, answer))
         client.server = member.name
-        # The next request comes as an event of its own, not from within this member's work.
+        # Issue the next request as a separate event, to avoid reentering this member's Ready loop.
         client.current = None
         self._at(self.now + 1, self._after_answer, client)
 
@@ -495,7 +498,7 @@ class World:
             self._next_request(client)
 
     def open_operations(self) -> list[Operation]:
-        """Requests that were never answered; they may have been done or not."""
+        """Return the requests without a response. They may or may not have taken effect."""
         return [
             _operation(client.current, client.invoked_ns, None, None)
             for client in self.clients.values()

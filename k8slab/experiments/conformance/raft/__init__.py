@@ -1,1 +1,1 @@
-"""Judging the Raft core by cases recorded from a reference implementation."""
+"""Conformance tests of the Raft core against cases recorded from etcd-raft."""

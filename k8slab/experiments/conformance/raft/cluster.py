@@ -1,4 +1,4 @@
-"""Members with a store, a state machine and a queue of work each: script.json and schedule.json."""
+"""Conformance checks of whole clusters, with stores and state machines: script.json and schedule.json."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from k8slab.experiments.conformance.raft.codec import (
 from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, differences
 
 DROPPED: Final = "raft proposal dropped"
-# The proposal that ends a schedule was recorded without asking whether it was refused.
+# The final proposal of a schedule was recorded without checking whether it was dropped.
 _CLOSING: Final = "final"
 
 
 class Work(NamedTuple):
-    """A ready() whose storing or applying is done; said to the member as a message to itself."""
+    """A self-addressed message that acknowledges the storing (`stored`) or applying of a `Ready`."""
 
     target: str
     ready: Ready
@@ -41,7 +41,7 @@ class Work(NamedTuple):
 
 
 class App:
-    """A state machine that keeps what it is given."""
+    """A state machine that records the applied payloads."""
 
     def __init__(self, snapshot: Snapshot | None) -> None:
         self.index = self.term = 0
@@ -66,9 +66,9 @@ class App:
 
 
 class Node:
-    """A member, its store and its state machine.
+    """A member with its store and state machine.
 
-    installs : its state machine takes over snapshots from the leader
+    `installs` is whether the state machine installs snapshots from the leader.
     """
 
     def __init__(self, member: int, config: RaftConfig, store: MemoryLogStore, *, installs: bool = True) -> None:
@@ -82,7 +82,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        """Come up with what is stored and nothing else."""
+        """Start from the stored state and discard all volatile state."""
         hard_state, log = self.store.load(
             max_applying_bytes=self.config.max_applying_bytes, payload_bytes=self.config.payload_bytes
         )
@@ -99,7 +99,7 @@ class Node:
 
     @property
     def has_output(self) -> bool:
-        """Whether there is anything to do or to tell: a change of role or leader is to be told too."""
+        """Whether etcd-raft would have a `Ready`, which includes a change of role or leader."""
         return self.raft.has_ready or self._roles != self._known_roles
 
     def take_ready(self) -> Ready:
@@ -121,7 +121,7 @@ class Node:
             self._show()
 
     def _show(self) -> None:
-        """A follower that lags is sent the state machine as it is now, not as it was last stored."""
+        """Offer the current state machine as the snapshot for lagging followers, even if it is not stored."""
         if self.app.index:
             self.raft.log.snapshot = self.app.snapshot()
 
@@ -130,14 +130,14 @@ class Node:
 
 
 class Script:
-    """The reference's interactive environment: every ready and delivery is asked for."""
+    """The `InteractionEnv` of etcd-raft, in which each `Ready` and each delivery is an explicit step."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, Node] = {}
         self.queue: list[Message | Work] = []
 
     def do(self, step: Json) -> str | None:
-        """Do one step; the error's words, if it was refused."""
+        """Run one step. Return the error message if it was rejected."""
         refused: str | None = _SCRIPT[step["op"]](self, step)
         return refused
 
@@ -155,7 +155,7 @@ class Script:
         )
         for _ in range(step["count"]):
             member = len(self.nodes) + 1
-            # State machines of that environment keep their history and install no snapshot.
+            # The state machines of that environment keep their history and do not install snapshots.
             self.nodes[member] = Node(member, config, MemoryLogStore(_boot(step)), installs=False)
 
     def process_ready(self, member: int) -> None:
@@ -186,7 +186,7 @@ class Script:
         self.queue.append(Work(name(member), ready, False))
 
     def deliver(self, member: int, *, drop: bool = False, kind: str | None = None) -> bool:
-        """Deliver or drop what waits for a member now; whether there was anything."""
+        """Deliver or drop the queued messages for a member. Return whether there were any."""
         target = name(member)
         taken = [one for one in self.queue if one.target == target and kind in (None, getattr(one, "kind", None))]
         self.queue = [one for one in self.queue if not any(one is other for other in taken)]
@@ -236,7 +236,7 @@ class Script:
         )
 
     def compact(self, step: Json) -> None:
-        # What it applied is offered already, though the member may not have heard of it.
+        # The snapshot of the applied state is already offered, even if the core has not seen the acknowledgment.
         node = self.nodes[step["node"]]
         node.raft.compact(step["index"])
         node.store.compact(step["index"])
@@ -264,7 +264,7 @@ class Script:
         }
 
     def strict(self) -> Json:
-        """What only an equal implementation shows alike: progress, messages under way, who has output."""
+        """Return implementation-specific state: progress, in-flight messages and members with output."""
         leaders = {str(m): node for m, node in self.nodes.items() if node.raft.role == "leader"}
         return {
             "progress": {member: progress_map_out(node.raft) for member, node in leaders.items()},
@@ -274,7 +274,7 @@ class Script:
 
 
 def _boot(step: Json) -> Snapshot | None:
-    """The snapshot that nodes start from, as if the cluster had lived before."""
+    """Return the snapshot from which the nodes bootstrap, if the step has one."""
     if "boot_index" not in step:
         return None
     membership = Membership.of(map(name, step.get("voters", [])), learners=map(name, step.get("learners", [])))
@@ -342,7 +342,7 @@ _SCRIPT: Final[dict[str, Callable[[Script, Json], Any]]] = {
 
 
 def judge_script(case: Case) -> Outcome:
-    """Judged where the cluster is quiet; elsewhere, and for messages and progress, differences are only told."""
+    """Check a script. Only errors and quiescent states must match; other differences are just reported."""
     script = Script()
     before: Json = {}
     known_progress: Json = {}
@@ -354,7 +354,7 @@ def judge_script(case: Case) -> Outcome:
         error = script.do(step)
         now = script.observe()
         strict = script.strict()
-        # Progress is listed where it changed.
+        # The cases list only the progress that changed.
         progress = strict["progress"]
         strict["progress"] = changed(known_progress, progress)
         strict["progress"].update({member: {} for member in known_progress if member not in progress})
@@ -381,14 +381,14 @@ def _changed_nodes(before: Json, now: Json) -> Json:
 
 @dataclass
 class Lost:
-    """A snapshot that did not arrive: its sender hears of it later."""
+    """An undelivered snapshot, which is reported to its sender later."""
 
     sender: int
     receiver: str
 
 
 class Schedule:
-    """Nodes with synchronous stores on one queue, settled after every step."""
+    """A cluster with synchronous stores and one message queue, run to quiescence after each step."""
 
     def __init__(self, case: Case) -> None:
         self.queue: deque[Message] = deque()
@@ -410,7 +410,7 @@ class Schedule:
         return Node(member, config, store)
 
     def do(self, step: Json) -> Json:
-        """Do one step and settle; what is seen of it beside the nodes."""
+        """Run one step to quiescence, and return any output other than the node states."""
         return _SCHEDULE[step["op"]](self, step) or {}
 
     def settle(self) -> None:
@@ -432,7 +432,7 @@ class Schedule:
 
     def _deliver(self, message: Message) -> None:
         source, target = number(message.source), number(message.target)
-        # A member may be added that there is not (yet): it is as one that is down.
+        # A member that was added but does not exist is treated as down.
         node = self.nodes.get(target)
         if node is None or not node.up or (source, target) in self.blocked:
             if message.kind == "snapshot":
@@ -443,7 +443,7 @@ class Schedule:
             self.nodes[source].raft.report_snapshot(message.target, failed=False)
 
     def report_lost(self) -> None:
-        """Tell senders that are up of the snapshots that did not arrive."""
+        """Report undelivered snapshots to the senders that are up."""
         for lost in self.lost:
             if self.nodes[lost.sender].up:
                 self.nodes[lost.sender].raft.report_snapshot(lost.receiver, failed=True)
@@ -451,7 +451,7 @@ class Schedule:
 
     def tick(self, member: int) -> None:
         raft = self.nodes[member].raft
-        # Chance is left out: each node has a patience of its own.
+        # Give each node a distinct fixed timeout, to make elections deterministic.
         raft.election_timeout = raft.config.election_ticks + member
         raft.tick()
 
@@ -471,7 +471,7 @@ class Schedule:
 
     @property
     def leader(self) -> int:
-        """The leader with the highest term, 0 for none."""
+        """The running leader with the highest term, or 0 if there is none."""
         leaders = [(n.raft.term, m) for m, n in self.nodes.items() if n.up and n.raft.role == "leader"]
         return max(leaders)[1] if leaders else 0
 
@@ -537,7 +537,7 @@ def _sched_compact(schedule: Schedule, step: Json) -> None:
 
 
 def _sched_member(act: Callable[[Raft, Json], Any]) -> Callable[[Schedule, Json], None]:
-    """A step that asks one member for something."""
+    """Return a step handler that calls `act` on one member and then runs to quiescence."""
 
     def do(schedule: Schedule, step: Json) -> None:
         act(schedule.nodes[step["node"]].raft, step)
@@ -570,7 +570,7 @@ def judge_schedule(case: Case) -> Outcome:
     for position, step in enumerate(case["steps"]):
         seen = schedule.do(step)
         now = schedule.observe()
-        # A node that was down shows all of itself again.
+        # A restarted node reports its full state.
         known = {member: state for member, state in before.items() if state["up"]}
         moved = {m: state for m, state in now.items() if before.get(m) != state or (state["up"] and m not in known)}
         seen = {**seen, "expect": moved, "leader": schedule.leader}

@@ -1,6 +1,6 @@
-"""Between the cases' JSON and the core's values: ids, entries, messages, memberships, whole states.
+"""Conversion between the JSON of the cases and the core's IDs, entries, messages, memberships and states.
 
-Members are numbers there and names here; the names sort as the numbers do.
+The cases use integer member IDs and the core uses strings. The strings are zero-padded, so both sort alike.
 """
 
 from __future__ import annotations
@@ -14,32 +14,33 @@ from k8slab.domain.raft.messages import NOBODY, ReadState
 from k8slab.domain.raft.progress import Inflights, Progress
 
 Json = dict[str, Any]
-# Their context travels as the data of one entry there.
+# etcd-raft carries the context of these messages as the data of one entry.
 _READS: Final = ("read_index", "read_index_resp")
-# The context of one without an entry.
+# The context of a read message that has no entry.
 _NO_READ: Final = object()
 _NO_LIMIT: Final = str(2**64 - 1)
 CORE_FIELDS: Final = ("role", "term", "vote", "lead", "commit", "log_base", "log", "conf")
 
 
 class Fill(str):
-    """Text of one repeated character, written as that character and a length."""
+    """A string of one repeated character, encoded as that character and a length."""
 
 
 class OldChange(MembershipChange):
-    """A change of membership in the older form of one change."""
+    """A membership change in the single-change `ConfChange` (v1) format of etcd-raft."""
 
 
 def payload_bytes(data: Any) -> int:
-    """As the reference encodes it: the older form of a change takes four bytes."""
+    """Return the payload size as etcd-raft encodes it, where a v1 change takes four bytes."""
     return 4 if isinstance(data, OldChange) else payload_size(data)
 
 
-# -- ids and payloads ------------------------------------------------------------
+# -- IDs and payloads ------------------------------------------------------------
 
 
 def name(number: int) -> str:
-    """
+    """Convert an integer ID to a string ID. 0 means no member.
+
     >>> name(7) < name(10), name(0)
     (True, '')
     """
@@ -147,7 +148,7 @@ def message_in(value: Json) -> Message:
 
 
 def message_out(message: Message) -> Json:
-    """Only what says something: no zeros, nothing empty."""
+    """Encode a message, omitting zero and empty fields."""
     reads = message.kind in _READS
     value = {
         "type": message.kind,
@@ -171,7 +172,7 @@ def _read_entries(message: Message) -> list[Entry]:
 
 
 def _context_in(value: Any) -> Any:
-    """A read's number is eight bytes there, the least significant first; other bytes are only echoed."""
+    """Decode a context. Eight bytes are a little-endian read sequence number; other values are opaque."""
     context = data_in(value)
     return int.from_bytes(context, "little") if isinstance(context, bytes) and len(context) == 8 else context
 
@@ -204,7 +205,7 @@ def config_in(config: Json, *, pre_vote: bool = False, check_quorum: bool = Fals
 
 
 def state_in(state: Json, config: Json) -> Raft:
-    """A member in the middle of its life."""
+    """Create a member in a recorded state."""
     settings = config_in(config, pre_vote=state["pre_vote"], check_quorum=state["check_quorum"])
     raft = Raft(name(state["id"]), membership_in(state["conf"]), config=settings, log=_log_in(state, settings))
     force(raft, state)
@@ -223,8 +224,8 @@ def _log_in(state: Json, config: RaftConfig) -> Log:
 
 
 def force(raft: Raft, fields: Json) -> None:
-    """Set fields of a state by hand, as the reference's tests do."""
-    # Progress last: a membership, set before it, begins everybody's anew. The log first, from its base.
+    """Overwrite fields of a member's state directly, as the etcd-raft tests do."""
+    # Set the log base and the log first. Set progress last, because setting the membership resets it.
     order = {"log_base": -2, "log": -1, "progress": 1}
     for field in sorted(fields, key=lambda field: order.get(field, 0)):
         if field in _SETTERS:
@@ -284,7 +285,7 @@ def progress_out(progress: Progress) -> Json:
 
 
 def _set_progress(raft: Raft, value: Json) -> None:
-    """Set what is told of each follower; what was sent to it before stays known."""
+    """Overwrite the recorded progress fields of each follower, and keep the others."""
     limits = raft.config.max_inflight_messages, raft.config.max_inflight_bytes
     for member, one in value.items():
         progress = raft.tracker.progress.setdefault(name(int(member)), Progress(inflights=Inflights(*limits)))
@@ -296,7 +297,7 @@ def _set_progress(raft: Raft, value: Json) -> None:
         progress.pending_snapshot = one.get("pending_snapshot", 0)
         count = one.get("inflight", 0)
         if count != progress.inflights.count:
-            # Which entries are in flight is not said, so the last ones are taken.
+            # The case does not record which entries are in flight, so assume the latest ones.
             progress.inflights.clear()
             for index in range(progress.next - count, progress.next):
                 progress.inflights.add(index, 0)

@@ -1,4 +1,4 @@
-"""The pure parts judged on their own: quorum.json, confchange.json, log.json, progress.json."""
+"""Conformance checks of individual components: quorum.json, confchange.json, log.json and progress.json."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from k8slab.experiments.conformance.raft.outcome import Case, Outcome, compared
 
 
 def judge_quorum(case: Case) -> Outcome:
-    """As the case says, and the same with the halves swapped or one half joined with itself or nothing."""
+    """Check a quorum case, also with the voter sets swapped and with a single set joined to itself."""
     voters, outgoing = case["voters"], case["outgoing"] or []
     halves = [(voters, outgoing), (outgoing, voters)]
     if not outgoing:
@@ -91,7 +91,7 @@ def _progress_of(tracker: Tracker) -> Json:
 
 
 def _restore(case: Case) -> Json:
-    """Through a tracker, whose progress must cover exactly the members."""
+    """Restore a membership through a tracker, whose progress must cover exactly the members."""
     tracker = Tracker(RaftConfig())
     membership = membership_in(case["conf_state"])
     tracker.change(membership, membership.members, case["last_index"])
@@ -111,13 +111,13 @@ def _is_leave_joint(case: Case) -> bool:
 
 
 def _equivalent(case: Case) -> bool:
-    """The same members, and each as often: they are lists there."""
+    """Compare two configurations as multisets, because the cases store members as lists."""
     a, b = case["a"], case["b"]
     return _unchecked(a) == _unchecked(b) and all(sorted(a[key]) == sorted(b[key]) for key in _MEMBERS)
 
 
 def _unchecked(conf: Json) -> Membership:
-    """A membership of any sets, even such as none may have."""
+    """Decode a membership without validating it."""
     voters, outgoing, learners, learners_next = (
         frozenset(map(name, conf[key])) for key in _MEMBERS
     )
@@ -262,7 +262,7 @@ def _inflights_full(case: Case) -> Json:
 
 
 def _fill(inflights: Inflights, added: int) -> int:
-    """Add appends until no more may be sent; how many there were in all."""
+    """Add appends until the window is full, and return the total number added."""
     while not inflights.full:
         inflights.add(added, 100 + added)
         added += 1

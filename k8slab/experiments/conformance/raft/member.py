@@ -1,4 +1,4 @@
-"""One member, or several on a network, driven step by step: transition.json, node.json, network.json."""
+"""Step-by-step conformance checks of one or more members: transition.json, node.json and network.json."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, 
 
 DROPPED = "raft proposal dropped"
 NO_SUCH_PEER = "raft: cannot step as peer not found"
-# What no other member says. A term that one of them comes with is minded as any message's.
+# Local message types, which never come from a peer. Their term is handled like that of any other message.
 _LOCAL = frozenset({"campaign", "beat", "check_quorum", "forget_leader", "unreachable", "snapshot_status"})
 
 
 def deliver(raft: Raft, value: Json) -> str | None:
-    """Give a member a message, or let it do what a local one asks; the error's words, if any."""
+    """Deliver a message or perform a local one. Return the etcd-raft error message, if any."""
     kind, source, term = value["type"], name(value.get("from", 0)), value.get("term", 0)
     if kind in _LOCAL and term > raft.term:
         raft.become_follower(term, NOBODY)
@@ -52,7 +52,7 @@ def deliver(raft: Raft, value: Json) -> str | None:
         known = len(raft.read_states)
         accepted = raft.step(message_in(value))
         if kind == "read_index_resp" and len(value.get("entries", ())) != 1:
-            del raft.read_states[known:]  # it doesn't say which read it answers
+            del raft.read_states[known:]  # The response does not identify a read.
         if not accepted and kind == "propose":
             return DROPPED
         if not accepted and kind.endswith("_resp"):
@@ -61,7 +61,7 @@ def deliver(raft: Raft, value: Json) -> str | None:
 
 
 def flush(raft: Raft) -> None:
-    """Everything a member keeps becomes durable: its own answers count, the others may leave."""
+    """Treat pending state as durable: process self-addressed responses and release the others."""
     while raft.replies:
         replies, raft.replies = raft.replies, []
         for reply in replies:
@@ -72,14 +72,14 @@ def flush(raft: Raft) -> None:
 
 
 def sent_by(raft: Raft) -> list[Message]:
-    """Flush a member, and take what may be sent."""
+    """Flush a member, then remove and return its outgoing messages."""
     flush(raft)
     sent, raft.messages = raft.messages, []
     return sent
 
 
 class Recorder:
-    """What of a member changes and what it sends, from one step to the next."""
+    """Records a member's state changes and outgoing messages between steps."""
 
     def __init__(self, state: Json, config: Json) -> None:
         self.raft = state_in(state, config)
@@ -88,7 +88,7 @@ class Recorder:
         self._replies = 0
 
     def seen(self) -> Json:
-        """What is new since the last look, in the words of the cases."""
+        """Return the changes since the last checkpoint in the format of the cases, and set a new checkpoint."""
         raft, after = self.raft, state_out(self.raft)
         new = {
             "expect": changed(self.before, after),
@@ -99,17 +99,17 @@ class Recorder:
         return {key: value for key, value in new.items() if value}
 
     def look_away(self) -> None:
-        """Take what is now as known."""
+        """Make the current state the baseline for later changes."""
         self.before = state_out(self.raft)
         self._messages, self._replies = len(self.raft.messages), len(self.raft.replies)
 
     def flush(self) -> None:
-        """Everything becomes durable: own answers count, the others may leave."""
+        """Treat pending state as durable: process self-addressed responses and release the others."""
         flush(self.raft)
         self._replies = 0
 
     def collect(self) -> list[Message]:
-        """Flush, and take what may be sent."""
+        """Flush, then remove and return the outgoing messages."""
         self._messages = self._replies = 0
         return sent_by(self.raft)
 
@@ -121,7 +121,7 @@ def judge_transition(case: Case) -> Outcome:
     recorder.raft.election_timeout = case.get("inject_timeout", patience)
     seen = recorder.seen()
     actual = {"after": seen.pop("expect", {}), **seen, **({"error": error} if error else {})}
-    # A redrawn timeout is chance, and never asked.
+    # The timeout is random, so it is never compared.
     actual["after"].pop("randomized_timeout", None)
     expected = {key: case[key] for key in ("after", "out", "out_persist", "error") if key in case}
     return compared("C", expected, actual)
@@ -149,7 +149,7 @@ def judge_node(case: Case) -> Outcome:
 def _do(recorder: Recorder, step: Json) -> Json:
     force(recorder.raft, step.get("force", {}))
     recorder.look_away()
-    # What isn't told anew was drawn as it had been: no case hangs on the draws of this core.
+    # Keep the timeout unless the step injects one, so that no case depends on this core's random draws.
     patience, special = recorder.raft.election_timeout, dict[str, Any]()
     if step["op"] == "flush":
         recorder.flush()
@@ -223,7 +223,7 @@ _OPERATIONS: dict[str, Any] = {
 
 
 class FifoNetwork:
-    """Members and a queue; messages are dropped where they are sent, by rules that can be changed."""
+    """Members connected by a FIFO queue. Configurable rules drop messages when they are sent."""
 
     def __init__(self, case: Case) -> None:
         self.recorders = {
@@ -245,7 +245,7 @@ class FifoNetwork:
             queue.extend(sent for sent in map(message_out, recorder.collect()) if self._passes(sent))
 
     def change(self, step: Json) -> None:
-        """Change the rules by which messages are dropped."""
+        """Update the rules for dropping messages."""
         op: str = step["op"]
         arg: Any = step.get("arg")
         if op == "cut":
@@ -298,6 +298,6 @@ def _do_on_network(network: FifoNetwork, step: Json) -> Json:
 
 
 def _is_core(difference: str) -> bool:
-    """Whether a difference, told as `steps[1] send.2.commit: ...`, is in a field of the core."""
+    """Return whether a difference, formatted as `steps[1] send.2.commit: ...`, is in one of `CORE_FIELDS`."""
     parts = difference.split(":")[0].split(".")
     return len(parts) < 3 or parts[2].split("[")[0] in CORE_FIELDS

@@ -1,4 +1,4 @@
-"""What came of one case."""
+"""The result of one conformance case, and comparison of JSON values."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ Tier = Literal["A", "B", "C", "timed", "statistical"]
 
 @dataclass(frozen=True)
 class Outcome:
-    """Whether a case passed, and what was seen.
+    """The result of one case.
 
-    passed      : everything that its tier asks is as expected
-    tier        : A pure functions and single rules; B what members of a cluster agree on; C one
-                  member to the last message; `timed` as B, where ticks drive elections;
-                  `statistical` within the tolerance given
-    actual      : what was seen, in the schema of what the case expects
-    differences : what differs, in words; those that the tier does not ask begin with "beyond"
+    passed      : whether everything that the tier requires matches
+    tier        : "A" for pure functions and single rules; "B" for the state that a cluster agrees on; "C" for one
+                  member, including every message; "timed" for B with tick-driven elections; "statistical" for a match
+                  within a tolerance
+    actual      : the observed values, in the schema of the expected values
+    differences : a description of each mismatch; those that the tier does not require start with "beyond"
     """
 
     passed: bool
@@ -29,29 +29,29 @@ class Outcome:
 
 
 def compared(tier: Tier, expected: Any, actual: Any) -> Outcome:
-    """The outcome of a case whose every part must be as expected."""
+    """Return the outcome of a case that must match exactly."""
     found = list(differences("", expected, actual))
     return Outcome(not found, tier, actual, found)
 
 
 def differences(path: str, expected: Any, actual: Any) -> Iterator[str]:
-    """Where two JSON values differ, in words."""
+    """Yield a description of each difference between two JSON values."""
     if isinstance(expected, dict) and isinstance(actual, dict):
         for key in sorted(expected.keys() | actual.keys()):
             where = f"{path}.{key}" if path else str(key)
             if key not in actual:
-                yield f"{where}: expected {expected[key]!r}, nothing came"
+                yield f"{where}: expected {expected[key]!r}, but it is missing"
             elif key not in expected:
-                yield f"{where}: {actual[key]!r} came unexpectedly"
+                yield f"{where}: unexpected {actual[key]!r}"
             else:
                 yield from differences(where, expected[key], actual[key])
     elif isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
         for position, (wanted, found) in enumerate(zip(expected, actual, strict=True)):
             yield from differences(f"{path}[{position}]", wanted, found)
     elif type(expected) is not type(actual) or expected != actual:
-        yield f"{path or 'value'}: expected {expected!r}, {actual!r} came"
+        yield f"{path or 'value'}: expected {expected!r}, got {actual!r}"
 
 
 def changed(before: dict[str, Any], after: dict[str, Any]) -> dict[str, Any]:
-    """The fields of a state that are not as they were."""
+    """Return the fields of `after` that are new or differ from `before`."""
     return {key: value for key, value in after.items() if key not in before or before[key] != value}

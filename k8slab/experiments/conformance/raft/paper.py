@@ -1,7 +1,7 @@
-"""Single rules of the Raft paper, a small cluster at a time: paper.json.
+"""Conformance checks of individual rules of the Raft paper: paper.json.
 
-A case gives a member or a cluster, a stimulus (one message, votes, acknowledgements or actions)
-and some facts; the facts asked for are looked up by their names.
+A case gives a member or a cluster, a stimulus (a message, votes, acknowledgments or actions) and the expected
+values, which are looked up by name.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def judge_paper(case: Case) -> Outcome:
 
 
 def build(given: Json, member: int = _ME) -> Raft:
-    """A member with the log, term, vote and role given; its voters by list, size or alone."""
+    """Create a member with the given log, term, vote and role. The voters are a list, a count, or only member 1."""
     voters = given.get("voters") or range(1, given.get("size", 1) + 1)
     log = Log.starting_at(Snapshot(0, 0, Membership()))
     log.append(entries_in(given.get("log", [])))
@@ -44,25 +44,25 @@ def build(given: Json, member: int = _ME) -> Raft:
 
 
 def _take_role(raft: Raft, role: str) -> None:
-    """Let it have come into this role in its present term."""
+    """Put the member in `role` without changing its term."""
     if role in ("candidate", "leader"):
         raft.term -= 1
         raft.become_candidate()
     if role == "leader":
-        # Its first entry is of no matter here, and would be in the way of logs given whole.
+        # Bypass `become_leader`, whose no-op entry would alter the given log.
         raft.role, raft.leader = "leader", raft.member_id
     elif role == "pre_candidate":
         raft.become_pre_candidate()
 
 
 class Cluster:
-    """Members whose stores are instant, and a network that delivers in order or, to the dead, never."""
+    """Members with instant storage and in-order delivery. Messages to absent members are dropped."""
 
     def __init__(self, members: dict[int, Raft]) -> None:
         self.members = {name(member): raft for member, raft in members.items()}
 
     def settle(self) -> None:
-        """Deliver until nobody has anything to say."""
+        """Deliver messages until none is left."""
         while mail := [message for raft in self.members.values() for message in sent_by(raft)]:
             for message in mail:
                 if message.target in self.members:
@@ -167,7 +167,7 @@ def _vote_request(case: Case) -> Json:
 
 
 def _elected(given: Json) -> Raft:
-    """A member that has just won an election, its first entry appended and its messages lost."""
+    """Create a newly elected leader that has appended its no-op entry and lost its outgoing messages."""
     raft = build(given)
     raft.become_candidate()
     raft.become_leader()
@@ -263,7 +263,7 @@ def _fast_backtracking(case: Case) -> Json:
 
 
 def _compact(log: Log, index: int) -> None:
-    """Let entries be gone though they are not committed, which takes more than compact() allows."""
+    """Discard entries even if they are uncommitted, which `Log.compact` does not allow."""
     if index:
         log.base_term = log.entries[index - 1].term
         log.base_index, log.entries = index, log.entries[index:]
@@ -297,7 +297,7 @@ def _replication(case: Case) -> Json:
     return {"commit": commits.pop() if len(commits) == 1 else "they differ"}
 
 
-# The stimulus tells what to do, whatever the rule is called; only an action is told in words, so by its rule.
+# The stimulus key selects the handler. A case that describes its action only in prose is selected by its rule.
 _STIMULI: Final[dict[str, Callable[[Case], Json]]] = {
     "request": _one_message,
     "votes": _election_outcome,

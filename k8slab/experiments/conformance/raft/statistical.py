@@ -1,4 +1,4 @@
-"""What is left to chance, judged within tolerances: statistical.json."""
+"""Conformance checks of randomized behavior, within tolerances: statistical.json."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from k8slab.experiments.conformance.raft.outcome import Case, Outcome
 from k8slab.simulation.raft.elections import Elections, after_crash, split_share, split_votes, wide_area
 
 _SEED: Final = 7
-# So many times the trials asked for: a tolerance is for the model, not for its noise.
+# Run this multiple of the requested trials, so that a tolerance bounds model error instead of sampling noise.
 _EFFORT: Final = 4
-# Where a case says neither how many trials nor how many rounds.
+# The default for a case that specifies neither trials nor rounds.
 _ROUNDS: Final = 1000
 
 
@@ -25,7 +25,7 @@ def judge_statistical(case: Case) -> Outcome:
 
 
 def _judge_of(case: Case) -> Callable[[Case], Outcome]:
-    """By the case's kind, or if that has another name by what it describes."""
+    """Select the check by the kind of the case, or by its fields if the kind is unknown."""
     kind = case["id"].split("/")[1]
     setup = case.get("setup", {})
     if kind in _KINDS:
@@ -38,27 +38,27 @@ def _judge_of(case: Case) -> Callable[[Case], Outcome]:
         return _past_timeout
     if "conflict" in kind:
         return _conflicts
-    raise InputError(f"case {case['id']!r}: no judge for {kind!r}; known: {', '.join(_KINDS)}")
+    raise InputError(f"case {case['id']!r}: no check for {kind!r}; known: {', '.join(_KINDS)}")
 
 
 def _outcome(actual: Any, found: list[str]) -> Outcome:
     return Outcome(not found, "statistical", actual, found)
 
 
-# -- what was expected -----------------------------------------------------------
+# -- comparison with expected values ---------------------------------------------
 
 
 def _near(what: str, wanted: float, seen: float, tolerance: float) -> list[str]:
     if abs(seen - wanted) <= tolerance:
         return []
-    return [f"{what}: expected {wanted:g} within {tolerance:g}, {seen:g} came"]
+    return [f"{what}: expected {wanted:g} within {tolerance:g}, got {seen:g}"]
 
 
 def _within(what: str, bounds: tuple[float | None, float | None], seen: float) -> list[str]:
     low, high = bounds
     if (low is None or seen >= low) and (high is None or seen <= high):
         return []
-    return [f"{what}: expected within {low} and {high}, {seen:g} came"]
+    return [f"{what}: expected between {low} and {high}, got {seen:g}"]
 
 
 def _tolerance(case: Case) -> float | None:
@@ -66,7 +66,7 @@ def _tolerance(case: Case) -> float | None:
 
 
 def _compare(what: str, case: Case, seen: float) -> Outcome:
-    """A number with a tolerance, or a bound: a number without one, or a sentence that holds it."""
+    """Compare with a value and its tolerance, an upper bound, or a bound stated in a sentence."""
     wanted, tolerance = case["expect"], _tolerance(case)
     if isinstance(wanted, str):
         bound = _bound(wanted)
@@ -78,7 +78,7 @@ def _compare(what: str, case: Case, seen: float) -> Outcome:
 
 
 def _bound(text: str) -> tuple[float | None, float | None]:
-    """The last number of a sentence, as what may not be exceeded; or not gone below, if it says so."""
+    """Parse the last number of a sentence as an upper bound, or as a lower bound if the wording says so."""
     numbers = re.findall(r"\d+(?:\.\d+)?%?", text)
     if not numbers:
         raise InputError(f"no bound in {text!r}")
@@ -86,17 +86,17 @@ def _bound(text: str) -> tuple[float | None, float | None]:
     return (last, None) if re.search(r">|at least|above|more than", text) else (None, last)
 
 
-# -- the core's own dice ---------------------------------------------------------
+# -- election timeouts of the core -----------------------------------------------
 
 
 def _past_timeout(case: Case) -> Outcome:
-    """How often patience has run out after so many ticks."""
+    """Check the probability that the election timeout has expired after a number of ticks."""
     draws = _patience("follower", case["election_tick"], 3, case.get("trials", _ROUNDS))
     return _compare("share", case, sum(case["elapsed"] >= draw for draw in draws) / len(draws))
 
 
 def _randomized(case: Case) -> Outcome:
-    """Every value that a timeout may have occurs."""
+    """Check that every timeout in the allowed range occurs, and no other."""
     ticks = case["election_tick"]
     seen = set(_patience(case["role"], ticks, _voters(case), case.get("rounds", _ROUNDS)))
     missing = sorted(set(range(ticks, 2 * ticks)) - seen)
@@ -107,7 +107,7 @@ def _randomized(case: Case) -> Outcome:
 
 
 def _conflicts(case: Case) -> Outcome:
-    """How often the first members to lose patience lose it at the same tick, which may split their votes."""
+    """Check how often the two earliest timeouts expire at the same tick, which can split the vote."""
     voters, ticks = _voters(case), case.get("election_tick", 10)
     rounds = int(case.get("rounds") or case.get("trials") or _ROUNDS)
     draws = [_patience(case["role"], ticks, voters, rounds, member) for member in range(voters)]
@@ -122,7 +122,7 @@ def _voters(case: Case) -> int:
 
 
 def _patience(role: str, election_ticks: int, voters: int, rounds: int, position: int = 0) -> list[int]:
-    """The timeouts a member draws on coming into a role again and again."""
+    """Return the election timeouts that a member draws when it enters a role repeatedly."""
     members = [name(member) for member in range(1, voters + 1)]
     raft = Raft(members[position], members, config=RaftConfig(election_ticks=election_ticks, seed=_SEED))
     draws = []
@@ -135,7 +135,7 @@ def _patience(role: str, election_ticks: int, voters: int, rounds: int, position
     return draws
 
 
-# -- the published figures -------------------------------------------------------
+# -- published figures -----------------------------------------------------------
 
 
 def _split(case: Case) -> Outcome:
@@ -146,7 +146,7 @@ def _split(case: Case) -> Outcome:
 
 
 def _delays(one_way: Any) -> tuple[float, float]:
-    """Least and greatest delay: a number, a pair, or a text such as U(0.1, 0.2)."""
+    """Parse the minimum and maximum delay from a number, a pair, or text such as "U(0.1, 0.2)"."""
     if isinstance(one_way, str):
         one_way = [float(number) for number in re.findall(r"\d+(?:\.\d+)?", one_way)]
     if isinstance(one_way, Mapping):
@@ -154,12 +154,12 @@ def _delays(one_way: Any) -> tuple[float, float]:
     return (one_way[0], one_way[-1]) if isinstance(one_way, list) else (one_way, one_way)
 
 
-# In FORMAT.md's own words; a share of the trials has another name where it is expected.
+# Maps the quantile names in tolerance and range keys (see FORMAT.md) to those under "expect".
 _QUANTILES: Final = {"p50": "p0.5", "p99": "p0.99", "p999": "p0.999", "p99.9": "p0.999", "mean": "mean"}
 
 
 def _paper(case: Case) -> Outcome:
-    """Quantiles of the time without a leader; those for which a tolerance or a range is given must agree."""
+    """Check the quantiles of the election time that have a tolerance or a range."""
     elections = _play(case["setup"], _EFFORT * case["setup"].get("trials", _ROUNDS))
     actual = {key: _quantile(elections, key) for key in case["expect"]}
     found: list[str] = []
@@ -178,7 +178,7 @@ def _paper(case: Case) -> Outcome:
 
 
 def _quantile(elections: Elections, key: str) -> float:
-    """A mean, or what a share of the trials stayed below: p0.5 is the median."""
+    """Return the mean or a quantile of the election time. "p0.5" is the median."""
     return elections.mean if key == "mean" else elections.quantile(float(key[1:]))
 
 

@@ -1,4 +1,4 @@
-"""The Raft core judged by cases recorded from a reference implementation."""
+"""The Raft conformance suite, which runs cases recorded from etcd-raft."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _JUDGES: Final[dict[str, Callable[[dict[str, Any]], Judged]]] = {
     "schedule": cluster.judge_schedule,
     "statistical": statistical.judge_statistical,
 }
-# How much of a case has to be equal, as its judge says it.
+# What must match in each tier.
 _TIERS: Final[dict[Tier, str]] = {
     "A": "everything: functions and rules",
     "B": "what members agree on",
@@ -36,31 +36,31 @@ _TIERS: Final[dict[Tier, str]] = {
 
 
 class RaftSuite:
-    """k8slab's Raft core, judged by the tests of a reference implementation."""
+    """Checks the Raft core against cases recorded from etcd-raft."""
 
     name = "raft"
     noun = "case"
     source = "etcd's raft library, run as an oracle"
     rule = (
-        "Pure functions, single rules and single members must come out equal in all, to the last message; of several "
-        "members what the cluster agrees on: roles, terms, votes, commit indexes, logs and configurations; "
-        "simulated elections within the tolerance that each case gives."
+        "Pure functions, single rules and single members must match exactly, including every message. Clusters must "
+        "match in roles, terms, votes, commit indexes, logs and configurations. Simulated elections must match "
+        "within the tolerance of each case."
     )
-    counting = "How many cases were judged, by how much of a case has to be equal."
+    counting = "Number of cases checked, grouped by what must match."
     facts: Mapping[str, tuple[str, ...]] = {"cases": ("cases",)}
     verdicts = True
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
-        """The cases of these files. Raises InputError for what is none, with file and place."""
+        """Yield the cases in these files. Raise `InputError`, with the location, for an invalid record."""
         for where, given in records(paths):
             category = str(given.get("id", "")).partition("/")[0]
             if category not in _JUDGES:
                 known = ", ".join(_JUDGES)
-                raise InputError(f"{where}: id is {given.get('id')!r}; wanted a slash after one of {known}")
+                raise InputError(f"{where}: id is {given.get('id')!r}; expected 'category/name' with a category from {known}")
             yield Case(category, given["id"], given, where)
 
     def judge(self, case: Case) -> Outcome:
-        """Put a case to the core."""
+        """Run one case against the core."""
         found = _JUDGES[case.category](dict(case.given))
         told = tuple(Difference(text, "", "") for text in found.differences if not found.passed)
         kind = (_TIERS[found.tier], "cases")
