@@ -50,9 +50,9 @@ class Intents:
     ) -> None:
         """Attach the command log to a consensus member.
 
-        lock      : the state lock, held from proposing a command to applying it, and while entries are applied
+        lock       : the state lock, held from proposing a command to applying it, and while entries are applied
         on_elected : called before this member's first command in each term that it leads
-        wait_s    : how long to wait for a commit; 0 if the sender delivers messages synchronously
+        wait_s     : how long to wait for a commit; 0 if the sender delivers messages synchronously
         """
         self._consensus, self._lock, self._take_over, self._wait_s = consensus, lock, take_over, wait_s
 

@@ -211,7 +211,7 @@ class RaftNode:
         return taken
 
     def read(self, context: Any) -> bool:
-        """Request a linearizable read, which `machine.read` serves later. Return False without a leader."""
+        """Request a linearizable read, which `machine.read` serves later. See `Raft.read`."""
         self._ensure_running()
         taken = self.raft.read(context)
         self._work()

@@ -1,9 +1,11 @@
-"""Leader elections of Raft in virtual time: many trials of one small cluster.
+"""A compiled discrete-event model of Raft leader election, for many trials of a small cluster.
 
-A model of the election alone (Raft §5.2, thesis §9): members, timers, votes, heartbeats, and a
-network with delays and losses. Logs grow only by the entry that each leader begins with: who lacks it
-gets no votes of those who have it. Time is a float in whatever unit the model's numbers have. The
-object core under the laboratory's clock is the slow twin: tests compare their distributions.
+It models only the election (Raft §5.2, thesis §9): timers, votes, heartbeats, and a network with delay and loss.
+A log grows only by each leader's no-op entry, so one integer represents it; a member that has the entry does not
+vote for a candidate that lacks it. Time is a float in the unit of the model's parameters.
+
+In-flight messages are kept in an unordered array, and finding the next event is a linear scan that costs
+O(members + messages). The reference implementation is `Raft` run by `RaftLab`; tests compare the distributions.
 """
 
 from __future__ import annotations
@@ -17,53 +19,61 @@ from k8slab.kernels.raft.rng import uniform
 
 Array = Any
 
-# numpy's numbers, not Python's: for each of those that is handed to a kernel, numba compiles the kernel again.
+# Use NumPy integers: Numba compiles a kernel again for each distinct Python integer literal passed to it.
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = map(np.int64, range(4))
 VOTE, VOTE_RESP, HEARTBEAT, HEARTBEAT_RESP, PRE_VOTE, PRE_VOTE_RESP, APPEND = map(np.int64, range(7))
 _REFUSED, _GRANTED = map(np.int64, range(2))
-# When a trial is over: a candidate has a majority, everybody alive has heard the leader, or the time is up.
+# Stop conditions: a candidate has a majority, all live members know the leader, or the horizon is reached.
 UNTIL_ELECTED, UNTIL_HEARD, UNTIL_HORIZON = range(3)
-# Messages on their way at once; more are lost. Two rounds of everybody to everybody, and room to spare.
+# Capacity for in-flight messages; more are dropped. It holds two all-to-all rounds of a small cluster with margin.
 _MAIL: Final = 1024
 _NEVER: Final = np.inf
 _NOBODY: Final = np.int64(-1)
 
 
-# A pair of members, row to column: one-way delay uniform between the two, probability of loss.
+# A link from the row member to the column member: the range of the uniform one-way delay, and the loss probability.
 LINK: Final = np.dtype([("delay_low", "f8"), ("delay_high", "f8"), ("loss", "f8")])
-# A member: how much longer than true time its clock takes; how much its log holds at first, compared with the
-# others', at most 0; a member that is not alive never says anything.
+# A member's constant properties.
+#   rate   factor by which its timers are stretched
+#   rank   how up to date its initial log is relative to the others, at most 0
+#   alive  False for a member that is down throughout
 MEMBER: Final = np.dtype([("rate", "f8"), ("rank", "i8"), ("alive", "?")])
-# What changes of a member. votes and heard_from are bit sets of members; heard_at is when it last heard the
-# leader that it knows; log is the term of the last leader's entry that it has, before the first one its rank.
+# A member's mutable state.
+#   votes, heard_from  bit sets of the members that granted a vote, and that responded since the last quorum check
+#   patience           the current randomized election timeout
+#   timer, beat        when the election or quorum timer expires, and when the next heartbeat is due
+#   heard_at           the time of the last message from the known leader
+#   log                the term of its latest no-op entry, or its rank if it has none
 _STATE: Final = np.dtype(
     [
         ("term", "i8"), ("voted", "i8"), ("role", "i8"), ("leader", "i8"), ("votes", "i8"), ("heard_from", "i8"),
         ("patience", "f8"), ("timer", "f8"), ("beat", "f8"), ("heard_at", "f8"), ("log", "i8"),
     ]
 )  # fmt: skip
-# says is the log of a member that asks, and yes or no in an answer: to a leader, whether its entry is there.
+# A message. In a request, `says` is the sender's `log`. In a response, it is whether the vote is granted, or whether
+# the follower has the leader's no-op entry.
 _LETTER: Final = np.dtype(
     [("at", "f8"), ("kind", "i8"), ("source", "i8"), ("target", "i8"), ("term", "i8"), ("says", "i8")]
 )
 
 
 class ElectionModel(NamedTuple):
-    """A cluster and its network; N members. Records, as each array passed costs seconds of compilation.
+    """The parameters of a cluster of N members.
 
-    links                 : LINK[N, N]
-    members               : MEMBER[N]
-    timeout_low, _high    : float          a member's patience, uniform between them
-    jitter                : float          added to patience at each use, uniform from 0
-    heartbeat             : float          between a leader's heartbeats
-    candidate_disk        : float          a candidate's write before it asks for votes
-    voter_disk            : float          a voter's write before it answers
-    pre_vote              : bool           ask before standing (thesis §9.6)
-    check_quorum          : bool           leaders without answers step down, members ignore candidates while
-                                           they hear a leader (thesis §6.2, §4.2.3)
-    patient_on_new_term   : bool           meeting a newer term restarts the timer, as etcd's Raft does;
-                                           else only a granted vote or a heartbeat does (Raft §5.2)
-    election_entry        : bool           a new leader begins with an entry (Raft §8)
+    Per-member and per-link values are record arrays, because each array argument adds seconds of compilation.
+
+    links               : LINK[N, N]
+    members             : MEMBER[N]
+    timeout_low, _high  : float  range of the uniform election timeout
+    jitter              : float  maximum of a uniform delay added whenever an election timer starts
+    heartbeat           : float  heartbeat interval
+    candidate_disk      : float  a candidate's disk write before it requests votes
+    voter_disk          : float  a voter's disk write before it responds
+    pre_vote            : bool   PreVote (thesis §9.6)
+    check_quorum        : bool   CheckQuorum and leader stickiness (thesis §6.2, §4.2.3)
+    patient_on_new_term : bool   a higher term resets the election timer, as in etcd-raft; otherwise only granting a
+                                 vote or receiving a heartbeat does (Raft §5.2)
+    election_entry      : bool   a new leader appends a no-op entry (Raft §8)
     """
 
     links: Array
@@ -81,13 +91,13 @@ class ElectionModel(NamedTuple):
 
 
 class _World(NamedTuple):
-    """What changes in a trial.
+    """The mutable state of a trial.
 
-    members : _STATE[N]
-    mail    : _LETTER[_MAIL]  the first count[0] are on their way, in no order
-    count   : int64[5]        messages on their way, candidacies, elections won, last winner, messages dropped
-                              for want of room
-    dice    : uint64[1]
+    members   : _STATE[N]
+    in_flight : _MESSAGE[_MAX_IN_FLIGHT]  the first count[0] slots hold messages, in no order
+    count     : int64[5]                  messages in flight, elections started, elections won, last winner, messages
+                                          dropped on overflow
+    rng       : uint64[1]                 generator state
     """
 
     members: Array
@@ -98,7 +108,7 @@ class _World(NamedTuple):
 
 @borrowing_kernel
 def _bits(x):
-    """How many members a set has."""
+    """Return the number of set bits."""
     n = 0
     while x:
         x &= x - 1
@@ -144,7 +154,7 @@ def _new_patience(m, w, i):
 
 @borrowing_kernel
 def _follow(m, w, i, term, leader, now):
-    """Become a follower, in a term that may be new."""
+    """Make member `i` a follower in `term`, which may be higher than its own."""
     newer = term > w.members[i].term
     if newer:
         w.members[i].term = term
@@ -180,7 +190,7 @@ def _lead(m, w, i, now):
 
 @borrowing_kernel
 def _stand(m, w, i, now):
-    """Begin an election in a new term."""
+    """Start an election in a new term."""
     w.members[i].term += 1
     w.members[i].voted = i
     w.members[i].role = CANDIDATE
@@ -197,7 +207,7 @@ def _stand(m, w, i, now):
 
 @borrowing_kernel
 def _time_out(m, w, i, now):
-    """A member's timer has run out: a leader checks its quorum, another one stands."""
+    """Handle an expired timer: a leader checks its quorum, and any other member campaigns."""
     if w.members[i].role == LEADER:
         enough = 2 * _bits(w.members[i].heard_from) > m.members.shape[0]
         w.members[i].heard_from = 1 << i
@@ -216,8 +226,8 @@ def _time_out(m, w, i, now):
 
 @borrowing_kernel
 def _asked(m, w, kind, i, source, term, log, now):
-    """Member i is asked for its vote, or whether it would give it."""
-    # A leader hears itself.
+    """Handle a vote or pre-vote request at member `i`."""
+    # A leader always counts as being in contact with itself.
     lately = w.members[i].role == LEADER or now - w.members[i].heard_at < m.timeout_low * m.members[i].rate
     hears_leader = m.check_quorum and w.members[i].leader != _NOBODY and lately
     if term > w.members[i].term:
@@ -243,7 +253,7 @@ def _asked(m, w, kind, i, source, term, log, now):
 
 @borrowing_kernel
 def _answered(m, w, kind, i, source, term, granted, now):
-    """Candidate i gets an answer."""
+    """Handle a vote or pre-vote response at member `i`."""
     if term > w.members[i].term and not (kind == PRE_VOTE_RESP and granted):
         _follow(m, w, i, term, _NOBODY, now)
         return
@@ -261,9 +271,9 @@ def _answered(m, w, kind, i, source, term, granted, now):
 
 @borrowing_kernel
 def _beaten(m, w, kind, i, source, term, now):
-    """Member i gets a leader's heartbeat, or its entry."""
+    """Handle a leader's heartbeat or no-op entry at member `i`."""
     if term < w.members[i].term:
-        # A leader of old learns of the newer term, where candidates can't tell it.
+        # With these options a stale leader may not learn the new term from candidates, so respond with it.
         if m.pre_vote or m.check_quorum:
             _post(m, w, now, HEARTBEAT_RESP, i, source, w.members[i].term, _REFUSED)
         return
@@ -277,7 +287,7 @@ def _beaten(m, w, kind, i, source, term, now):
 
 @borrowing_kernel
 def _receive(m, w, slot, now):
-    """Take the message out of its slot and let its receiver act."""
+    """Remove the message in `slot` and deliver it."""
     kind, source, i = w.mail[slot].kind, w.mail[slot].source, w.mail[slot].target
     term, says = w.mail[slot].term, w.mail[slot].says
     last = w.count[0] - 1
@@ -299,7 +309,7 @@ def _receive(m, w, slot, now):
 
 @borrowing_kernel
 def _served(m, w):
-    """The member that leads a majority in its term, if there is one."""
+    """Return the leader that has a majority of members in its term, or -1."""
     for i in range(m.members.shape[0]):
         if w.members[i].role == LEADER and m.members[i].alive:
             in_term = 0
@@ -325,7 +335,7 @@ def _is_over(m, w, until):
 
 @borrowing_kernel
 def _begin(m, w, crash, seed, trial):
-    """All members alive in a first term: fresh timers, or a leader that crashes in its heartbeat interval."""
+    """Initialize a trial: timers start at time 0, or at the last heartbeat of the leader `crash` if it is >= 0."""
     w.dice[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95) + np.uint64(trial) * np.uint64(0x2545F4914F6CDD1D)
     w.count[:] = 0
     last_beat = -m.heartbeat * uniform(w.dice) if crash >= 0 else 0.0
@@ -351,7 +361,7 @@ def _begin(m, w, crash, seed, trial):
 
 @borrowing_kernel
 def _next(m, w):
-    """What happens next: (time, what, who), what 0 a timer, 1 a heartbeat to send, 2 a message's slot."""
+    """Return the next event as (time, kind, index): kind 0 is a timer, 1 a heartbeat and 2 a message slot."""
     at, what, who = _NEVER, 0, 0
     for i in range(m.members.shape[0]):
         if w.members[i].timer < at:
@@ -366,19 +376,19 @@ def _next(m, w):
 
 @kernel
 def run_elections(m, crash, until, horizon, seed, first_trial, ended, term, served, candidacies, leaders):
-    """Play trials of a model; fills the arrays, one value a trial, T trials.
+    """Run T trials, and write one value per trial to each output array.
 
-    crash       : the leader that dies at time 0 somewhere in its heartbeat interval, -1 for none: all timers fresh
-    until       : UNTIL_ELECTED, UNTIL_HEARD or UNTIL_HORIZON
-    horizon     : float      no trial is longer
-    seed        : uint64     trial t draws from (seed, first_trial + t) alone, so any part can be played again
-    ended       : float64[T] when it was over; inf if it was not within the horizon
-    term        : int64[T]   the term of the last leader, 0 without
-    served      : float64[T] share of the time in which a leader had a majority in its term
-    candidacies : int64[T]   terms that were begun
-    leaders     : int64[T]   elections won
+    crash       : int         the leader that crashes at time 0 within its heartbeat interval, or -1 for fresh timers
+    until       : int         UNTIL_ELECTED, UNTIL_HEARD or UNTIL_HORIZON
+    horizon     : float       maximum duration of a trial
+    seed        : uint64      trial t depends only on (seed, first_trial + t), so any subset can be reproduced
+    ended       : float64[T]  output: the time at which the stop condition was met, or inf
+    term        : int64[T]    output: the term of the last leader, or 0
+    served      : float64[T]  output: the fraction of time in which a leader had a majority in its term
+    candidacies : int64[T]    output: elections started
+    leaders     : int64[T]    output: elections won
 
-    Returns how many messages were dropped for want of room; anything but 0 makes the trials void.
+    Return the number of messages dropped on buffer overflow. The results are valid only if it is 0.
     """
     n = m.members.shape[0]
     w = _World(np.empty(n, _STATE), np.empty(_MAIL, _LETTER), np.zeros(5, np.int64), np.zeros(1, np.uint64))

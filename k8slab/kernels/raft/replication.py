@@ -1,10 +1,11 @@
-"""Replication of Raft in virtual time: one leader in office, clients that write one after another.
+"""A compiled discrete-event model of Raft log replication with a stable leader and closed-loop clients.
 
-A model of what happens between elections (Raft §5.3, thesis §10.2): appends without waiting for
-answers, probing where logs may differ, one write of the disk at a time that takes all that has
-come meanwhile, commit by majority, answers when applied. All entries are of the leader's term, so
-a log is told by its length. Time is a float in whatever unit the model's numbers have. The object
-core under the laboratory's clock is the slow twin: tests compare their distributions.
+It models operation between elections (Raft §5.3, thesis §10.2): pipelined appends, probing after a rejection,
+batched disk writes, commit by majority, and a client response after applying. All entries have the leader's term,
+so a log is represented by its length. Time is a float in the unit of the model's parameters.
+
+In-flight messages are kept in an unordered array, and finding the next event is a linear scan that costs
+O(members + messages). The reference implementation is `Raft` run by `RaftLab`; tests compare the distributions.
 """
 
 from __future__ import annotations
@@ -18,22 +19,28 @@ from k8slab.kernels.raft.rng import uniform
 
 Array = Any
 
-# numpy's numbers, not Python's: for each of those that is handed to a kernel, numba compiles the kernel again.
+# Use NumPy integers: Numba compiles a kernel again for each distinct Python integer literal passed to it.
 APPEND, APPEND_RESP, HEARTBEAT, HEARTBEAT_RESP, REQUEST = map(np.int64, range(5))
 PROBE, REPLICATE = map(np.int64, range(2))
 _NONE: Final = np.int64(0)
-# Where a letter waits: until its member has time, until its disk has what the letter says, or being written.
+# Outbox queues: messages that need no disk write, responses that await the next write, and those in the current one.
 _AT_ONCE, _STORED, _WRITING = map(np.int64, range(3))
 _LEADER: Final = np.int64(0)
 _NOBODY: Final = np.int64(-1)
 _YES, _NO = np.True_, np.False_
-# Messages on their way at once, and of one member that wait for its disk; more make the trial void.
+# Capacity for in-flight messages and for each outbox queue. An overflow invalidates the run.
 _MAIL: Final = 4096
 _NEVER: Final = np.inf
 
-# A member. What is the leader's view of it: match, next, state, paused, commit index sent, appends unanswered.
-# The rest is its own: end of log and commit index; what was handed to the disk, and when that is done; what is
-# stored and applied; until when its processor is busy; messages and replies that wait, replies being written.
+# A member. The leader's view of it:
+#   match, next, state, paused, sent_commit  as in `Progress`
+#   first, unanswered                        start and length of its in-flight window in `windows`
+# Its own state:
+#   last, commit, stored, applied            last, commit, durable and applied index
+#   kept_commit                              the commit index at the start of the latest batch
+#   handed_last, handed_commit               last and commit index of the batch being written
+#   written_at, busy                         when the disk write completes, and when the CPU becomes free
+#   messages, replies, in_write              lengths of its three outbox queues
 _MEMBER: Final = np.dtype(
     [
         ("match", "i8"), ("next", "i8"), ("state", "i8"), ("paused", "?"), ("sent_commit", "i8"), ("first", "i8"),
@@ -42,7 +49,7 @@ _MEMBER: Final = np.dtype(
         ("messages", "i8"), ("replies", "i8"), ("in_write", "i8"),
     ]
 )  # fmt: skip
-# source is the client of a request. index, hint and rejected as in the core's messages.
+# A message. For a request, `source` is the client. `index`, `hint` and `rejected` are as in `Message`.
 _LETTER: Final = np.dtype(
     [
         ("at", "f8"), ("number", "i8"), ("kind", "i8"), ("source", "i8"), ("target", "i8"), ("index", "i8"),
@@ -53,20 +60,20 @@ _CLIENT: Final = np.dtype([("asked_at", "f8")])
 
 
 class ReplicationModel(NamedTuple):
-    """A cluster, its network, its clients; times are floats in one unit.
+    """The parameters of a cluster and its clients. All times use the same unit.
 
-    members             : int    how many, all of them up; the first one leads
-    clients             : int    each asks for one write at a time
-    delay_low, _high    : float  one way between members, uniform
-    loss                : float  probability that a message between members is lost
-    client_delay        : float  one way between a client and the leader
-    disk_low, _high     : float  a write that is synced, uniform; 0 for none
-    request_cpu         : float  of the leader's time for each request
-    message_cpu         : float  of a member's time for each message it sends
-    entry_cpu           : float  of the leader's time for each entry sent to each follower
-    heartbeat           : float  between heartbeats
-    max_inflight        : int    appends on their way to a follower
-    parallel_write      : bool   a leader sends before its own write is done (thesis §10.2.1)
+    members          : int    cluster size; all members are up, and member 0 is the leader
+    clients          : int    number of clients, each with one write in progress
+    delay_low, _high : float  range of the uniform one-way delay between members
+    loss             : float  probability that a message between members is lost
+    client_delay     : float  one-way delay between a client and the leader
+    disk_low, _high  : float  range of the uniform sync latency; 0 for none
+    request_cpu      : float  leader CPU time per request
+    message_cpu      : float  CPU time per message sent
+    entry_cpu        : float  leader CPU time per entry sent to each follower
+    heartbeat        : float  heartbeat interval
+    max_inflight     : int    maximum unacknowledged appends per follower
+    parallel_write   : bool   the leader replicates while it writes to its own disk (thesis §10.2.1)
     """
 
     members: int
@@ -86,16 +93,17 @@ class ReplicationModel(NamedTuple):
 
 
 class _World(NamedTuple):
-    """What changes in a trial; N members, C clients.
+    """The mutable state of a run with N members and C clients.
 
-    members : _MEMBER[N]
-    mail    : _LETTER[_MAIL]        the first count[0] are on their way, in no order
-    waiting : _LETTER[3, N, _MAIL]  messages, replies and replies being written, of each member
-    windows : int64[N, max_inflight] last index of each append unanswered, a ring
-    owners  : int64[C + 2]          by index of the entry: whose request it is
-    clients : _CLIENT[C]
-    count   : int64[4]              messages on their way, messages sent, answers, messages dropped for want of room
-    dice    : uint64[1]
+    members   : _MEMBER[N]
+    in_flight : _MESSAGE[_MAX_IN_FLIGHT]        the first count[0] slots hold messages, in no order
+    waiting   : _MESSAGE[3, N, _MAX_IN_FLIGHT]  the three outbox queues of each member
+    windows   : int64[N, max_inflight]          ring buffer with the last index of each unacknowledged append
+    owners    : int64[C + 2]                    ring buffer, by log index, with the client that proposed each entry
+    clients   : _CLIENT[C]
+    count     : int64[4]                        messages in flight, messages sent, completed writes, messages dropped
+                                                on overflow
+    rng       : uint64[1]                       generator state
     """
 
     members: Array
@@ -108,12 +116,12 @@ class _World(NamedTuple):
     dice: Array
 
 
-# -- letters: written by a member, sent when it may, on their way -------------------
+# -- messages: queueing, sending and transit ----------------------------------------
 
 
 @borrowing_kernel
 def _put_mail(w, at, kind, source, target, index, entries, commit, rejected, hint):
-    """A letter is on its way, and arrives at a time."""
+    """Add an in-flight message that arrives at time `at`."""
     slot = w.count[0]
     if slot == w.mail.shape[0]:
         w.count[3] += 1
@@ -128,7 +136,7 @@ def _put_mail(w, at, kind, source, target, index, entries, commit, rejected, hin
 
 @borrowing_kernel
 def _write(w, box, kind, source, target, index, entries, commit, rejected, hint):
-    """A member writes a letter that waits, _AT_ONCE or _STORED."""
+    """Add a message to the `_IMMEDIATE` or `_AFTER_SYNC` outbox queue of its sender."""
     slot = w.members[source].messages if box == _AT_ONCE else w.members[source].replies
     if slot == w.waiting.shape[2]:
         w.count[3] += 1
@@ -144,7 +152,7 @@ def _write(w, box, kind, source, target, index, entries, commit, rejected, hint)
 
 @borrowing_kernel
 def _send(m, w, letter, now):
-    """A letter leaves when its member's processor has time for it; the network may lose it."""
+    """Send a message as soon as the sender's CPU is free. The network may drop it."""
     source = letter.source
     cost = m.message_cpu + m.entry_cpu * letter.entries
     leaves = max(now, w.members[source].busy) + cost
@@ -159,7 +167,7 @@ def _send(m, w, letter, now):
     )  # fmt: skip
 
 
-# -- the leader -------------------------------------------------------------------
+# -- leader -----------------------------------------------------------------------
 
 
 @borrowing_kernel
@@ -173,7 +181,7 @@ def _become(w, j, state):
 
 @borrowing_kernel
 def _lacks(m, w, j):
-    """How many entries can be sent to follower j now."""
+    """Return the number of entries that can be sent to follower `j` now."""
     if w.members[j].state == REPLICATE and w.members[j].unanswered >= m.max_inflight:
         return _NONE
     return w.members[_LEADER].last + 1 - w.members[j].next
@@ -181,7 +189,7 @@ def _lacks(m, w, j):
 
 @borrowing_kernel
 def _send_append(m, w, j):
-    """Send follower j what it lacks, or at least the commit index; nothing if it must wait."""
+    """Send follower `j` its missing entries, or at least the commit index, unless it is paused."""
     if w.members[j].paused:
         return
     entries = _lacks(m, w, j)
@@ -201,7 +209,7 @@ def _send_append(m, w, j):
 
 @borrowing_kernel
 def _maybe_commit(m, w):
-    """Commit what a majority has; whether that is more than before."""
+    """Commit the highest index stored on a majority, and return whether the commit index advanced."""
     best = w.members[_LEADER].commit
     for i in range(m.members):
         index = w.members[i].match
@@ -217,7 +225,7 @@ def _maybe_commit(m, w):
 
 @borrowing_kernel
 def _note_match(m, w, j, index):
-    """Member j, perhaps the leader itself, has everything up to index."""
+    """Handle an acknowledgment of `index` from member `j`, which may be the leader itself."""
     met = w.members[j].match == index and w.members[j].state == PROBE
     if index > w.members[j].match:
         w.members[j].match = index
@@ -246,7 +254,7 @@ def _note_match(m, w, j, index):
 
 @borrowing_kernel
 def _note_rejection(m, w, j, index, hint):
-    """Follower j lacks what comes before: go back to where it says."""
+    """Handle a rejected append: move the next index of follower `j` back, and retry."""
     if w.members[j].state == REPLICATE:
         if index <= w.members[j].match:
             return
@@ -262,7 +270,7 @@ def _note_rejection(m, w, j, index, hint):
 
 @borrowing_kernel
 def _beat(m, w):
-    """Tell the followers that the leader lives; nothing of entries that one may lack."""
+    """Queue a heartbeat for each follower, with the commit index capped at its match index."""
     for j in range(1, m.members):
         commit = min(w.members[j].match, w.members[_LEADER].commit)
         _write(w, _AT_ONCE, HEARTBEAT, _LEADER, j, _NONE, _NONE, commit, _NO, _NONE)
@@ -271,19 +279,19 @@ def _beat(m, w):
 
 @borrowing_kernel
 def _propose(m, w, client):
-    """Append a client's entry and send it."""
+    """Append a client's entry and replicate it."""
     w.members[_LEADER].last += 1
     w.owners[w.members[_LEADER].last % w.owners.shape[0]] = client
     for j in range(1, m.members):
         _send_append(m, w, j)
 
 
-# -- a follower -------------------------------------------------------------------
+# -- follower ---------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _accept(w, i, index, entries, commit):
-    """Take entries behind index, if the log is as long; say so once they are stored."""
+    """Append entries after `index` unless that leaves a gap, and queue the response for after the sync."""
     if index < w.members[i].commit:
         _write(w, _STORED, APPEND_RESP, i, _LEADER, w.members[i].commit, _NONE, _NONE, _NO, _NONE)
     elif index <= w.members[i].last:
@@ -295,12 +303,12 @@ def _accept(w, i, index, entries, commit):
         _write(w, _STORED, APPEND_RESP, i, _LEADER, index, _NONE, _NONE, _YES, w.members[i].last)
 
 
-# -- everybody: store, then answer, then apply ---------------------------------------
+# -- Ready processing: persist, respond, apply ---------------------------------------
 
 
 @borrowing_kernel
 def _work(m, w, i, now, latency, answered_at):
-    """Let member i do what it has to, until it is done or waits for its disk."""
+    """Process the pending work of member `i` until none is left or a disk write is in progress."""
     while w.members[i].written_at == _NEVER and (
         w.members[i].messages > 0
         or w.members[i].replies > 0
@@ -334,7 +342,7 @@ def _send_messages(m, w, i, now):
 
 @borrowing_kernel
 def _finish(m, w, i, now, latency, answered_at):
-    """What was handed to the disk is there: answer, apply, count the own copy."""
+    """Complete a disk write: send the responses, apply entries and count the leader's own copy."""
     before = w.members[i].stored
     w.members[i].stored = w.members[i].handed_last
     w.members[i].written_at = _NEVER
@@ -354,7 +362,7 @@ def _finish(m, w, i, now, latency, answered_at):
 
 @borrowing_kernel
 def _answer(m, w, index, now, latency, answered_at):
-    """The leader has applied an entry: its client hears of it and asks for the next."""
+    """Respond to the client of an applied entry, and schedule that client's next request."""
     client = w.owners[index % w.owners.shape[0]]
     if client < 0:
         return
@@ -367,12 +375,12 @@ def _answer(m, w, index, now, latency, answered_at):
     _put_mail(w, at + m.client_delay, REQUEST, client, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
 
 
-# -- time ---------------------------------------------------------------------------
+# -- event loop ---------------------------------------------------------------------
 
 
 @borrowing_kernel
 def _receive(m, w, slot, now):
-    """Take a letter out of its slot and let its receiver act; the receiver."""
+    """Remove the message in `slot`, deliver it and return its recipient."""
     letter = w.mail[slot]
     kind, source, i, index, entries = letter.kind, letter.source, letter.target, letter.index, letter.entries
     commit, rejected, hint = letter.commit, letter.rejected, letter.hint
@@ -402,9 +410,9 @@ def _receive(m, w, slot, now):
 
 @borrowing_kernel
 def _next_letter(w):
-    """(time, slot) of the letter that arrives next; of two at once the one sent first. (inf, -1) for none.
+    """Return (time, slot) of the next message to deliver, or (inf, -1). Ties go to the earlier send.
 
-    A member takes no letter while its processor is busy.
+    Delivery waits while the recipient's CPU is busy.
     """
     at, number, found = _NEVER, 0, -1
     for slot in range(w.count[0]):
@@ -416,7 +424,7 @@ def _next_letter(w):
 
 @borrowing_kernel
 def _begin(m, w, seed):
-    """A leader that has just been elected: logs are empty but for its own entry, which it sends; clients ask."""
+    """Initialize a newly elected leader that replicates its no-op entry, and each client's first request."""
     w.dice[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95)
     w.count[:] = 0
     w.owners[:] = -1
@@ -436,14 +444,15 @@ def _begin(m, w, seed):
 
 @kernel
 def run_replication(m, seed, horizon, latency, answered_at):
-    """Play a model until every place is filled or time is up; returns (answers, messages sent, messages dropped).
+    """Run until T writes complete or the horizon is reached.
 
     seed        : uint64
-    horizon     : float
-    latency     : float64[T]  from a client's asking to its being answered, in the order of the answers
-    answered_at : float64[T]  when
+    horizon     : float       maximum simulated time
+    latency     : float64[T]  output: time from request to response, in order of completion
+    answered_at : float64[T]  output: time of each response
 
-    Messages dropped for want of room make the trial void.
+    Return (writes completed, messages sent, messages dropped on overflow). The results are valid only if no message
+    overflowed.
     """
     w = _World(
         np.empty(m.members, _MEMBER), np.empty(_MAIL, _LETTER), np.empty((3, m.members, _MAIL), _LETTER),

@@ -1,4 +1,4 @@
-"""Dice of kernels that draw one number after another."""
+"""A sequential random number generator for the Raft kernels."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from k8slab.kernels.choice import mix
 
 @borrowing_kernel
 def uniform(dice):
-    """The next draw from [0, 1): SplitMix64 (Steele, Lea, Flood, OOPSLA 2014), dice uint64[1]."""
+    """Advance `rng` (uint64[1]) and return a value in [0, 1). SplitMix64 (Steele, Lea, Flood, OOPSLA 2014)."""
     dice[0] += np.uint64(0x9E3779B97F4A7C15)
     return float(mix(dice[0]) >> np.uint64(11)) * 2.0**-53

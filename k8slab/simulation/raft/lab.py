@@ -216,7 +216,7 @@ def play(schedule: Schedule, config: RaftConfig = DEFAULT, *, sessions: bool = T
         violation = Violation("refusal", str(refused), world.now)
     history = (*world.history, *world.open_operations())
     if violation is None and not check_linearizable(history):
-        violation = Violation("linearizability", "no sequential order of the requests explains the responses", world.now)
+        violation = Violation("linearizability", "no order of the requests explains the responses", world.now)
     return LabRun(schedule, config, violation, world.record, history, world.now, logs_of(world))
 
 

@@ -56,7 +56,7 @@ class RaftSuite:
             category = str(given.get("id", "")).partition("/")[0]
             if category not in _JUDGES:
                 known = ", ".join(_JUDGES)
-                raise InputError(f"{where}: id is {given.get('id')!r}; expected 'category/name' with a category from {known}")
+                raise InputError(f"{where}: id is {given.get('id')!r}; expected CATEGORY/NAME with one of {known}")
             yield Case(category, given["id"], given, where)
 
     def judge(self, case: Case) -> Outcome:
