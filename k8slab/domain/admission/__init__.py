@@ -1,11 +1,11 @@
-"""What the API server admits into a namespace: ResourceQuota and LimitRange.
+"""Admission rules for a namespace: ResourceQuota and LimitRange.
 
-    resource_lists  arithmetic on amounts by resource
-    pods            what a pod requests and may use, as a whole
-    scopes          which objects a quota counts
-    usage           what an object uses of a quota
-    quota           whether an object may enter
-    limit_range     defaults and bounds of containers, pods and claims
+    resource_lists  arithmetic on resource lists
+    pods            a pod's total requests and limits
+    scopes          quota scopes
+    usage           an object's quota usage
+    quota           quota admission
+    limit_range     defaults and bounds for containers, pods and claims
 
-Amounts are exact: Fractions as units.parse_quantity gives them, or ints.
+Amounts are exact: Fractions, as returned by `units.parse_quantity`, or ints.
 """

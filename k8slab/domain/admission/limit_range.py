@@ -1,6 +1,6 @@
-"""LimitRange: defaults for containers, and bounds of containers, pods and claims. Pure.
+"""LimitRange rules: defaults for containers, and bounds for containers, pods and claims.
 
-After plugin/pkg/admission/limitranger.
+Based on plugin/pkg/admission/limitranger.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ LIMIT_TYPES: Final = ("Container", "Pod", "PersistentVolumeClaim")
 
 @dataclass(frozen=True)
 class LimitRangeItem:
-    """One entry of spec.limits; the field names are the API's."""
+    """One entry of spec.limits, with the field names of the Kubernetes API."""
 
     type: str
     min: ResourceList = field(default_factory=dict)
@@ -35,7 +35,7 @@ class LimitRangeItem:
 
 
 def limit_range_defaults(container: ContainerResources, item: LimitRangeItem) -> ContainerResources:
-    """The container with the item's defaults for the limits and requests that it doesn't state."""
+    """Return the container with the item's defaults for its unspecified requests and limits."""
     return replace(
         container,
         requests={**item.default_request, **container.requests},
@@ -44,7 +44,7 @@ def limit_range_defaults(container: ContainerResources, item: LimitRangeItem) ->
 
 
 def with_defaults(pod: AdmittedPod, items: Sequence[LimitRangeItem]) -> AdmittedPod:
-    """The pod after the defaults of all Container items, in their order."""
+    """Return the pod with the defaults of all Container items applied in order."""
 
     def filled(container: ContainerResources) -> ContainerResources:
         for item in items:
@@ -60,19 +60,19 @@ def with_defaults(pod: AdmittedPod, items: Sequence[LimitRangeItem]) -> Admitted
 
 
 def violations(pod: AdmittedPod, item: LimitRangeItem) -> list[str]:
-    """What is wrong with a pod, its defaults filled in, by one item; nothing if it is admitted."""
+    """Return a message for each of the item's bounds that the pod violates. Apply defaults first."""
     if item.type == "Container":
         every = (*pod.containers, *pod.init_containers)
         return [wrong for container in every for wrong in _wrong(container.requests, container.limits, item)]
     if item.type == "Pod":
-        # What the containers ask: not the overhead, which they did not choose, nor what a resize has granted.
+        # Count only what the containers specify, without pod overhead or amounts allocated by a resize.
         asked = replace(pod, overhead={})
         return list(_wrong(pod_requests(asked, in_place_resize=False), pod_limits(asked), item))
     return []
 
 
 def claim_violations(storage: Amount, item: LimitRangeItem) -> list[str]:
-    """What is wrong with a claim's storage request."""
+    """Return a message for each bound that a claim's storage request violates."""
     requests = {"storage": storage}
     found = [*_below(requests, {}, item)]
     for name, most in item.max.items():
@@ -86,7 +86,7 @@ def claim_violations(storage: Amount, item: LimitRangeItem) -> list[str]:
 def admit_pod(
     pod: AdmittedPod, items: Sequence[LimitRangeItem], operation: str, subresource: str = ""
 ) -> tuple[AdmittedPod, list[str]]:
-    """The pod with its defaults, and what is wrong with it. Only creates of whole pods are looked at."""
+    """Return the pod with defaults applied, and its violations. Only pod creation is checked."""
     if operation != "Create" or subresource or pod.deleted_ns is not None:
         return pod, []
     filled = with_defaults(pod, items)
@@ -96,10 +96,11 @@ def admit_pod(
 def request_bounds(
     container: ContainerResources, items: Sequence[LimitRangeItem]
 ) -> tuple[dict[str, Amount], dict[str, Amount]]:
-    """The least and the most that a pod's one container, its defaults filled in, may be made to request instead.
+    """Return the minimum and maximum to which the requests of a single-container pod may be changed.
 
-    After the VPA's pkg/utils/vpa/capping.go: it changes limits by as much as requests, so a container with half of
-    the highest limit may request twice as much as it does. Here limits stay, so their ratio bounds requests too.
+    The container must have its defaults applied. Based on the VPA's pkg/utils/vpa/capping.go, which scales limits in
+    proportion to requests: a container at half the maximum limit may double its request. Here limits do not change,
+    so the limit-to-request ratio also bounds the request.
     """
     least: dict[str, Amount] = {}
     most: dict[str, Amount] = {}
@@ -107,7 +108,7 @@ def request_bounds(
         if item.type == "PersistentVolumeClaim":
             continue
         for name, amount in item.min.items():
-            # Upstream minds a pod's minimum only where there is a limit.
+            # Upstream applies a pod-level minimum only to resources that have a limit.
             if item.type == "Container" or name in container.limits:
                 least[name] = max(amount, least.get(name, 0))
         for name, limit in container.limits.items():
@@ -133,7 +134,7 @@ def _wrong(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -
 
 
 def _thousandfold(limit: Amount, request: Amount) -> float:
-    """Their ratio in thousandths, with upstream's rounding: 2,007 to 1,000 is a little more than 2.007."""
+    """Return limit / request in thousandths, rounded as upstream does: 2,007 / 1,000 exceeds 2.007."""
     return math.ceil(limit * 1000) / math.ceil(request * 1000) * 1000
 
 

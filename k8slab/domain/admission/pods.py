@@ -1,6 +1,6 @@
-"""What a pod requests and may use as a whole, and its quality of service. Pure.
+"""A pod's total requests and limits, and its QoS class.
 
-After component-helpers/resource/helpers.go and pkg/apis/core/v1/helper/qos.
+Based on component-helpers/resource/helpers.go and pkg/apis/core/v1/helper/qos.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from k8slab.domain.admission.resource_lists import Amount, ResourceList, add, ma
 class ContainerResources:
     """A container's requests and limits.
 
-    status_requests : what the kubelet has granted, while a resize is under way
+    status_requests : the requests that the kubelet has allocated, while a resize is in progress
     """
 
     name: str = ""
@@ -27,7 +27,7 @@ class ContainerResources:
 
 @dataclass(frozen=True)
 class AffinityTerm:
-    """A pod (anti-)affinity term, as far as namespaces go; a selector, even an empty one, isn't None."""
+    """The namespace fields of a pod (anti-)affinity term. An empty selector is distinct from None."""
 
     namespaces: tuple[str, ...] = ()
     namespace_selector: Mapping[str, object] | None = None
@@ -35,10 +35,10 @@ class AffinityTerm:
 
 @dataclass(frozen=True)
 class AdmittedPod:
-    """A pod as admission looks at it.
+    """The fields of a pod that admission reads.
 
-    requests, limits : of the pod itself (pod-level resources), None where it states none
-    deleted_ns       : when it was to be deleted, None if it wasn't
+    requests, limits : pod-level resources, or None if not specified
+    deleted_ns       : the deletion timestamp, or None if the pod is not being deleted
     """
 
     containers: tuple[ContainerResources, ...] = ()
@@ -55,12 +55,12 @@ class AdmittedPod:
 
     @property
     def has_pod_level_resources(self) -> bool:
-        """Whether the pod itself states a request or limit that pods may state."""
+        """Whether the pod specifies a supported pod-level request or limit."""
         return any(map(_pod_level, [*(self.requests or {}), *(self.limits or {})]))
 
 
 def pod_requests(pod: AdmittedPod, *, in_place_resize: bool = True) -> dict[str, Amount]:
-    """What it needs at once, overhead included; while it is resized, the larger of asked and granted."""
+    """Return the effective requests with overhead; during a resize, the larger of desired and allocated."""
 
     def of_container(container: ContainerResources) -> ResourceList:
         if not in_place_resize or container.status_requests is None:
@@ -71,13 +71,13 @@ def pod_requests(pod: AdmittedPod, *, in_place_resize: bool = True) -> dict[str,
 
 
 def pod_limits(pod: AdmittedPod) -> dict[str, Amount]:
-    """What it may use at once; overhead is added only to a limit that there is, and that isn't 0."""
+    """Return the effective limits. Overhead is added only to limits that are set and nonzero."""
     limits = _aggregated(pod, lambda container: container.limits, pod.limits)
     return {name: amount and amount + pod.overhead.get(name, 0) for name, amount in limits.items()}
 
 
 def is_best_effort(pod: AdmittedPod) -> bool:
-    """Whether nothing of it requests or limits cpu or memory; its own resources go before its containers'."""
+    """Return whether no CPU or memory request or limit is set. Pod-level resources take precedence."""
     if pod.has_pod_level_resources:
         lists = [pod.requests or {}, pod.limits or {}]
     else:
@@ -89,7 +89,7 @@ def is_best_effort(pod: AdmittedPod) -> bool:
 def _aggregated(
     pod: AdmittedPod, amounts_of: Callable[[ContainerResources], ResourceList], pod_level: ResourceList | None
 ) -> dict[str, Amount]:
-    """The containers and sidecars together, or an init container with the sidecars started before it, if more."""
+    """Return the maximum of containers plus sidecars, and each init container plus earlier sidecars."""
     sidecars: dict[str, Amount] = {}
     peak: dict[str, Amount] = {}
     for init in pod.init_containers:

@@ -1,6 +1,6 @@
-"""Whether a namespace's quotas admit an object, and what they have used then. Pure.
+"""Quota admission: check an object against a namespace's quotas and update their usage.
 
-After apiserver's resourcequota admission plug-in (CheckRequest).
+Based on CheckRequest in the API server's resourcequota admission plugin.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from k8slab.domain.admission.usage import (
 
 @dataclass(frozen=True)
 class ResourceQuota:
-    """A quota's status: hard limits, and what is used of them; all of its scopes must match."""
+    """A quota's hard limits and current usage. It applies to objects that match all its scopes."""
 
     name: str
     hard: ResourceList
@@ -43,11 +43,11 @@ class ResourceQuota:
 
 @dataclass(frozen=True)
 class LimitedResource:
-    """What nobody may use without a quota that covers it: admission configuration.
+    """Admission configuration for resources that cannot be used without a covering quota.
 
     kind           : "pods", "services" or "persistentvolumeclaims"
-    match_contains : what a resource's name contains to be limited
-    match_scopes   : the scopes that are limited
+    match_contains : a resource is limited if its name contains one of these strings
+    match_scopes   : the limited scopes
     """
 
     kind: str
@@ -57,11 +57,11 @@ class LimitedResource:
 
 @dataclass(frozen=True)
 class AdmissionRequest:
-    """What someone asks of the API server.
+    """A request to the API server.
 
     operation  : Create, Update, Delete or Connect
-    old_object : what an update replaces, None if there was nothing: then it is charged as a create
-    was_stored : False for an old object that never was in the store: an update that creates, and is charged as one
+    old_object : the object that an update replaces; if None, the update is charged as a create
+    was_stored : False if the old object was never stored (create on update), which is also charged as a create
     """
 
     operation: str
@@ -74,7 +74,12 @@ class AdmissionRequest:
 
 @dataclass(frozen=True)
 class QuotaAnswer:
-    """Whether the object is admitted, the quotas after it, and why it isn't. detail : of what is exceeded, how far"""
+    """The outcome of quota admission.
+
+    quotas  : the quotas after the request
+    message : the reason for a rejection
+    detail  : the requested, used and hard amounts of each exceeded resource
+    """
 
     admitted: bool
     quotas: tuple[ResourceQuota, ...]
@@ -83,10 +88,9 @@ class QuotaAnswer:
 
 
 def handles(operation: str, subresource: str = "", deadline_appears: bool = False, *, resize: bool = True) -> bool:
-    """Whether a request for a pod is looked at: creates, and updates that change what is counted.
+    """Return whether quota admission checks a pod request: a create, or an update that changes usage.
 
-    deadline_appears : activeDeadlineSeconds is set where it was not, or the other way, so that
-                       the pod goes from one scope to another
+    deadline_toggled : activeDeadlineSeconds is added or removed, which moves the pod to another scope
     resize           : in-place resize is enabled
     """
     if operation == "Create":
@@ -99,11 +103,10 @@ def handles(operation: str, subresource: str = "", deadline_appears: bool = Fals
 def admit(
     request: AdmissionRequest, quotas: tuple[ResourceQuota, ...], limited: Sequence[LimitedResource], now_ns: int = 0
 ) -> QuotaAnswer:
-    """Check the object against every quota that matches it, and charge them.
+    """Check the object against every matching quota, and charge those quotas.
 
-    Only what the object adds is charged, and only to resources that a quota names: one that
-    is exceeded already blocks nothing that adds nothing to it. What an update gives back is
-    left to the resync.
+    Only increases are charged, and only to resources that a quota lists. An exceeded quota therefore does not block
+    a request that adds nothing to it. Usage that an update frees is left to the resync.
     """
     if not _is_handled(request):
         return QuotaAnswer(True, quotas)
@@ -160,11 +163,12 @@ def _is_handled(request: AdmissionRequest) -> bool:
 def _matches(quota: ResourceQuota, item: QuotaObject) -> bool:
     if not matching_resources(item, quota.hard):
         return False
-    # Scopes are about pods; what is none is in none of them.
+    # Scopes apply only to pods, so other objects match none.
     return all(isinstance(item, AdmittedPod) and scope.matches(item) for scope in quota.scopes)
 
 
 def _unfit(quota: ResourceQuota, item: QuotaObject) -> str:
+    """Return an error if the object omits a required resource or the quota's usage is unknown, or else ""."""
     restricted = matching_resources(item, quota.hard)
     missing: Mapping[str, Sequence[str]] = unstated(item, restricted) if isinstance(item, AdmittedPod) else {}
     if missing:
@@ -187,9 +191,9 @@ def _uncovered(
     matching: Sequence[ResourceQuota],
     limited: Sequence[LimitedResource],
 ) -> str:
-    """What the object uses that must not be used without a quota, and no quota covers."""
+    """Return an error if the object uses a limited resource or scope that no quota covers, or else ""."""
     rules = [rule for rule in limited if rule.kind == _kind(item)]
-    # All it uses, not only what an update adds: upstream looks before it subtracts the old object.
+    # Check the total usage, not the increase: upstream does this before it subtracts the old object.
     used = [name for name, amount in usage.items() if amount > 0]
     names = {name for name in used for rule in rules if any(part in name for part in rule.match_contains)}
     covered = {name for quota in matching for name in matching_resources(item, quota.hard)}
@@ -197,7 +201,7 @@ def _uncovered(
         return f"insufficient quota to consume: {', '.join(sorted(names - covered))}"
     if not isinstance(item, AdmittedPod):
         return ""
-    # Scopes are about pods, whatever kind of object the rule is for: upstream doesn't ask.
+    # As upstream does, apply a rule's scopes to pods whatever the rule's kind.
     within = [scope for rule in limited for scope in matching_scopes(item, rule.match_scopes)]
     known = {scope.scope for quota in quotas for scope in matching_scopes(item, quota.scopes)}
     left = sorted({scope.scope for scope in within} - known)

@@ -1,7 +1,7 @@
-"""Amounts by resource, and arithmetic on them. Pure.
+"""Arithmetic on resource lists, which map resource names to amounts.
 
-After apiserver/pkg/quota/v1/resources.go. A resource that a list doesn't name is not the same as
-one it has 0 of: a quota says nothing about what it doesn't name.
+Based on apiserver/pkg/quota/v1/resources.go. A missing resource differs from an amount of 0: a quota does not
+constrain resources that it does not list.
 """
 
 from __future__ import annotations
@@ -15,57 +15,57 @@ ResourceList: TypeAlias = Mapping[str, Amount]
 
 
 def equals(a: ResourceList, b: ResourceList) -> bool:
-    """Whether both name the same resources in the same amounts."""
+    """Return whether both lists have the same resources and amounts."""
     return a.keys() == b.keys() and all(a[name] == b[name] for name in a)
 
 
 def exceeded(a: ResourceList, b: ResourceList) -> list[str]:
-    """The resources of which `a` has more than `b`; only what both name is compared."""
+    """Return the resources in both lists for which `a` is greater than `b`."""
     return sorted(name for name in a if name in b and a[name] > b[name])
 
 
 def less_or_equal(a: ResourceList, b: ResourceList) -> bool:
-    """Whether `a` exceeds `b` in nothing that both name."""
+    """Return whether `a` <= `b` for every resource in both lists."""
     return not exceeded(a, b)
 
 
 def maximum(a: ResourceList, b: ResourceList) -> dict[str, Amount]:
-    """The larger amount of each resource that either names."""
+    """Return the larger amount of each resource in either list."""
     return {name: max(a.get(name, b.get(name, 0)), b.get(name, a.get(name, 0))) for name in {**a, **b}}
 
 
 def add(a: ResourceList, b: ResourceList) -> dict[str, Amount]:
-    """The sum, of each resource that either names."""
+    """Return the sum for each resource in either list."""
     return {name: a.get(name, 0) + b.get(name, 0) for name in {**a, **b}}
 
 
 def subtract(a: ResourceList, b: ResourceList) -> dict[str, Amount]:
-    """The difference, of each resource that either names."""
+    """Return the difference for each resource in either list."""
     return {name: a.get(name, 0) - b.get(name, 0) for name in {**a, **b}}
 
 
 def subtract_floor_zero(a: ResourceList, b: ResourceList) -> dict[str, Amount]:
-    """The difference where it is positive, else 0."""
+    """Return the difference, with negative amounts replaced by 0."""
     return {name: max(0, amount) for name, amount in subtract(a, b).items()}
 
 
 def is_zero(a: ResourceList) -> bool:
-    """Whether there is nothing of any resource."""
+    """Return whether all amounts are 0."""
     return all(amount == 0 for amount in a.values())
 
 
 def remove_zeros(a: ResourceList) -> dict[str, Amount]:
-    """Without the resources there is nothing of."""
+    """Return the list without its zero amounts."""
     return {name: amount for name, amount in a.items() if amount != 0}
 
 
 def negative(a: ResourceList) -> list[str]:
-    """The resources there is less than nothing of."""
+    """Return the resources with a negative amount."""
     return sorted(name for name, amount in a.items() if amount < 0)
 
 
 def written(amount: Amount) -> str:
-    """An amount for a message.
+    """Format an amount for a message.
 
     >>> written(Fraction(1, 10)), written(2**30)
     ('0.1', '1,073,741,824')
@@ -74,5 +74,5 @@ def written(amount: Amount) -> str:
 
 
 def mask(a: ResourceList, names: Collection[str]) -> dict[str, Amount]:
-    """Only these resources."""
+    """Return only the resources in `names`."""
     return {name: amount for name, amount in a.items() if name in names}

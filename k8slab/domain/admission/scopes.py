@@ -1,6 +1,6 @@
-"""Which pods a quota with scopes counts. Pure.
+"""Quota scopes, which select the pods that a quota counts.
 
-After pkg/quota/v1/evaluator/core/pods.go.
+Based on pkg/quota/v1/evaluator/core/pods.go.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SYSTEM_CLASSES: Final[Mapping[str, int]] = {
 
 @dataclass(frozen=True)
 class ScopeSelector:
-    """A scope; only PriorityClass has an operator and values."""
+    """A quota scope. Only PriorityClass uses the operator and values."""
 
     scope: str
     operator: str = "Exists"
@@ -38,7 +38,7 @@ class ScopeSelector:
             raise UnknownName("scope operator", self.operator, OPERATORS)
 
     def matches(self, pod: AdmittedPod) -> bool:
-        """Whether the pod is within the scope."""
+        """Return whether the pod is in the scope."""
         terminating = pod.active_deadline_seconds is not None and pod.active_deadline_seconds >= 0
         if self.scope in ("Terminating", "NotTerminating"):
             return terminating == (self.scope == "Terminating")
@@ -51,10 +51,10 @@ class ScopeSelector:
     def _matches_class(self, name: str) -> bool:
         if self.operator in ("Exists", "DoesNotExist"):
             return bool(name) == (self.operator == "Exists")
-        # As a label selector: what has no class is in none of the values.
+        # As with label selectors, a pod without a class matches none of the values.
         return (bool(name) and name in self.values) == (self.operator == "In")
 
 
 def matching_scopes(pod: AdmittedPod, selectors: Sequence[ScopeSelector]) -> list[ScopeSelector]:
-    """Those that the pod is within, in their order."""
+    """Return the selectors that match the pod, in order."""
     return [selector for selector in selectors if selector.matches(pod)]

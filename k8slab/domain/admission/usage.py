@@ -1,6 +1,6 @@
-"""What an object uses of a quota, and what a quota makes it state. Pure.
+"""Quota usage of pods, services and claims, and the resources that a quota requires containers to specify.
 
-After pkg/quota/v1/evaluator/core: pods, services, claims.
+Based on pkg/quota/v1/evaluator/core.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import is_extended
 
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
-# Every container must state these where a quota tracks them; others only count.
+# Every container must specify these if a quota tracks them. Other resources are only counted.
 _STATED: Final = frozenset({"cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"})
 _POD_RESOURCES: Final = frozenset(
     {"pods", "count/pods", *_COMPUTE, *(f"{kind}.{name}" for kind in ("requests", "limits") for name in _COMPUTE)}
@@ -28,10 +28,10 @@ _DEVICE_CLASS: Final = "deviceclass.resource.kubernetes.io/"
 
 @dataclass(frozen=True)
 class Service:
-    """A service, as quotas count it.
+    """The fields of a Service that quotas count.
 
-    ports      : how many it has
-    node_ports : how many of them get a node port; None is all, where its type has node ports
+    ports      : number of ports
+    node_ports : number of ports that get a node port; None means all, if the service type has node ports
     """
 
     service_type: str = "ClusterIP"
@@ -41,7 +41,7 @@ class Service:
 
 @dataclass(frozen=True)
 class PersistentVolumeClaim:
-    """A claim, as quotas count it."""
+    """The fields of a PersistentVolumeClaim that quotas count."""
 
     storage: Amount
     storage_class: str = ""
@@ -51,7 +51,7 @@ QuotaObject = AdmittedPod | Service | PersistentVolumeClaim
 
 
 def counts(pod: AdmittedPod, now_ns: int) -> bool:
-    """Whether more of the pod than its number counts: it hasn't ended, and isn't past its deletion grace."""
+    """Return whether a pod is charged beyond count/pods: not finished, and not past its deletion grace period."""
     if pod.phase in ("Failed", "Succeeded"):
         return False
     if pod.deleted_ns is None or pod.deletion_grace_seconds is None:
@@ -60,7 +60,7 @@ def counts(pod: AdmittedPod, now_ns: int) -> bool:
 
 
 def pod_usage(pod: AdmittedPod, now_ns: int, *, in_place_resize: bool = True) -> dict[str, Amount]:
-    """What a pod uses: count/pods always, and while it counts pods, requests and limits."""
+    """Return a pod's usage: always count/pods, plus pods, requests and limits while it is charged for them."""
     number: dict[str, Amount] = {"count/pods": 1}
     if not counts(pod, now_ns):
         return number
@@ -68,10 +68,9 @@ def pod_usage(pod: AdmittedPod, now_ns: int, *, in_place_resize: bool = True) ->
 
 
 def compute_usage(requests: ResourceList, limits: ResourceList) -> dict[str, Amount]:
-    """Requests and limits under the names that quotas have for them, and one pod.
+    """Return the usage of one pod with these requests and limits, under quota resource names.
 
-    cpu, memory and ephemeral-storage stand for their requests; hugepages too; of extended
-    resources there are only requests.
+    The plain names cpu, memory, ephemeral-storage and hugepages-* mean requests. Extended resources have only requests.
     """
     usage: dict[str, Amount] = {"pods": 1}
     for name, amount in requests.items():
@@ -83,19 +82,19 @@ def compute_usage(requests: ResourceList, limits: ResourceList) -> dict[str, Amo
 
 
 def _is_extended(resource: str) -> bool:
-    """Whether it is a device plug-in's, or a device class's."""
+    """Return whether a resource belongs to a device plugin or a device class."""
     return resource.startswith(_DEVICE_CLASS) or is_extended(resource)
 
 
 def usage_of(item: QuotaObject, now_ns: int) -> dict[str, Amount]:
-    """What an object uses."""
+    """Return an object's quota usage."""
     if isinstance(item, Service):
         return _service_usage(item)
     return _claim_usage(item) if isinstance(item, PersistentVolumeClaim) else pod_usage(item, now_ns)
 
 
 def total_usage(pods: Iterable[AdmittedPod], scopes: Sequence[ScopeSelector], now_ns: int) -> dict[str, Amount]:
-    """What the pods within all the scopes use together: what the quota controller finds at its resync."""
+    """Return the total usage of the pods that match all scopes, as computed by a quota controller resync."""
     total: dict[str, Amount] = {}
     for pod in pods:
         if all(scope.matches(pod) for scope in scopes):
@@ -104,7 +103,7 @@ def total_usage(pods: Iterable[AdmittedPod], scopes: Sequence[ScopeSelector], no
 
 
 def matching_resources(item: QuotaObject, names: Iterable[str]) -> set[str]:
-    """Those of a quota's resources that objects of this kind use at all."""
+    """Return the names in `names` that apply to objects of this kind."""
     if isinstance(item, Service):
         return {name for name in names if name in ("count/services", "services", *_SERVICE_PARTS)}
     if isinstance(item, PersistentVolumeClaim):
@@ -113,9 +112,9 @@ def matching_resources(item: QuotaObject, names: Iterable[str]) -> set[str]:
 
 
 def unstated(pod: AdmittedPod, required: Collection[str]) -> dict[str, list[str]]:
-    """Resource -> the containers that should state it and don't.
+    """Map each required resource to the containers that do not specify it.
 
-    Nothing is asked of the containers of a pod that states resources itself.
+    The containers of a pod with pod-level resources are exempt.
     """
     missing: dict[str, list[str]] = {}
     if pod.has_pod_level_resources:

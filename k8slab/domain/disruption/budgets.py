@@ -1,6 +1,6 @@
-"""PodDisruptionBudgets: what a budget allows, and whether an eviction is admitted. Pure.
+"""PodDisruptionBudget rules: the budget's status, and whether an eviction is admitted.
 
-After the disruption controller and the eviction subresource (policy/v1).
+Based on the disruption controller and the eviction subresource (policy/v1).
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from k8slab.errors import InputError
 
 IntOrPercent = int | str
 
-# How long an admitted eviction is held against the budget while no deletion is seen.
+# How long an admitted eviction counts against the budget if the pod's deletion is not observed.
 DISRUPTED_POD_TIMEOUT_NS: Final = 120 * SECOND_NS
 _PERCENT: Final = re.compile(r"([+-]?[0-9]+)%")
 
 
 def scaled_value(value: IntOrPercent, total: int, *, round_up: bool) -> int:
-    """An integer as it is, a percentage of `total` rounded. Raises InputError for any other text.
+    """Return an integer unchanged, or a rounded percentage of `total`. Raises InputError otherwise.
 
     >>> scaled_value("34%", 3, round_up=True), scaled_value("34%", 3, round_up=False), scaled_value(7, 3, round_up=True)
     (2, 1, 7)
@@ -31,17 +31,14 @@ def scaled_value(value: IntOrPercent, total: int, *, round_up: bool) -> int:
         return value
     match = _PERCENT.fullmatch(value) if isinstance(value, str) else None
     if match is None:
-        raise InputError(f'{value!r} is neither a whole number nor a percentage; wanted 2 or "34%"')
+        raise InputError(f'{value!r} is neither an integer nor a percentage; expected a value such as 2 or "34%"')
     share = int(match[1]) * total
     return -(-share // 100) if round_up else share // 100
 
 
 @dataclass(frozen=True)
 class BudgetPod:
-    """A pod that a budget's selector matches.
-
-    controller : what owns it, None for nothing
-    """
+    """A pod that a budget's selector matches. `controller` names its owner, or is None for a bare pod."""
 
     name: str
     controller: str | None = None
@@ -51,7 +48,7 @@ class BudgetPod:
 
 @dataclass(frozen=True)
 class BudgetSpec:
-    """Either min_available or max_unavailable, as the API has it."""
+    """The spec of a budget. As in the API, `min_available` and `max_unavailable` are mutually exclusive."""
 
     min_available: IntOrPercent | None = None
     max_unavailable: IntOrPercent | None = None
@@ -59,39 +56,39 @@ class BudgetSpec:
 
     def __post_init__(self) -> None:
         if self.min_available is not None and self.max_unavailable is not None:
-            raise InputError("a disruption budget has both minAvailable and maxUnavailable; wanted one of them")
+            raise InputError("a disruption budget has both minAvailable and maxUnavailable; expected only one of them")
         for value in (self.min_available, self.max_unavailable):
             if value is not None and scaled_value(value, 100, round_up=True) < 0:
-                raise InputError(f"{value!r} of a disruption budget is negative")
+                raise InputError(f"disruption budget: {value!r} is negative; expected 0 or more")
         if self.unhealthy_pod_eviction_policy not in (None, "IfHealthyBudget", "AlwaysAllow"):
             raise InputError(
                 f"unhealthy pod eviction policy {self.unhealthy_pod_eviction_policy!r}; "
-                "wanted IfHealthyBudget or AlwaysAllow"
+                "expected IfHealthyBudget or AlwaysAllow"
             )
 
     @property
     def blocks_wholly(self) -> bool:
-        """Whether it allows nothing however many are healthy, as Karpenter tells it: by what is written alone."""
+        """Whether the spec alone rules out all evictions, as Karpenter determines it."""
         return self.max_unavailable in (0, "0%") or self.min_available == "100%"
 
 
 def budget_said(
     min_available: IntOrPercent | None, max_unavailable: IntOrPercent | None, policy: str | None = None
 ) -> BudgetSpec:
-    """A budget as somebody writes one: the API refuses more than 100 %."""
+    """Build a spec from user input. Like the API server, reject percentages above 100%."""
     spec = BudgetSpec(min_available, max_unavailable, policy)
     for value in (min_available, max_unavailable):
         if isinstance(value, str) and scaled_value(value, 100, round_up=True) > 100:
-            raise InputError(f"{value!r} of a disruption budget is more than 100 %")
+            raise InputError(f"disruption budget: {value!r} is more than 100%; expected at most 100%")
     return spec
 
 
 @dataclass(frozen=True)
 class BudgetStatus:
-    """What the controller last found; the field names are the API's.
+    """The status of a budget, with the field names of the Kubernetes API.
 
-    disrupted_pods : pod -> when its eviction was admitted, while its deletion isn't seen
-    reason         : of the condition DisruptionAllowed, "" while nobody has set it
+    disrupted_pods : pod -> when its eviction was admitted, until its deletion is observed
+    reason         : reason of the DisruptionAllowed condition; "" if not yet set
     """
 
     disruptions_allowed: int = 0
@@ -112,19 +109,19 @@ def budget_status(
     disrupted_pods: Mapping[str, int],
     now_ns: int,
 ) -> BudgetStatus:
-    """What the budget allows now.
+    """Compute the current status of a budget.
 
-    pods   : all that its selector matches; if the selector can't be parsed the status is NO_STATUS
-    scales : controller -> how many pods it is asked to run
+    pods   : all pods that its selector matches; if the selector cannot be parsed, use NO_STATUS instead
+    scales : controller -> desired replicas
 
-    allowed = max(0, healthy - desired), and 0 while no pod is expected.
+    allowed = max(0, healthy - desired), or 0 if no pods are expected.
     """
     held = _still_disrupted(pods, disrupted_pods, now_ns)
     expected, desired = expected_and_desired(spec, pods, scales)
     healthy = sum(
         pod.ready
         and not pod.deleting
-        # At exactly the timeout the pod counts again, though it is remembered for this one sync more.
+        # At exactly the timeout the pod counts as healthy again, but stays recorded for one more sync.
         and not (pod.name in held and held[pod.name] + DISRUPTED_POD_TIMEOUT_NS > now_ns)
         for pod in pods
     )
@@ -133,12 +130,11 @@ def budget_status(
 
 
 def expected_and_desired(spec: BudgetSpec, pods: Sequence[BudgetPod], scales: Mapping[str, int]) -> tuple[int, int]:
-    """(pods expected, of which healthy at least).
+    """Return (expected pods, desired healthy pods).
 
-    A whole minAvailable is what it says, of the pods there are. A percentage, or any
-    maxUnavailable, is of the sum of the scales of the pods' distinct controllers, rounded
-    up; pods without a controller add nothing. Raises InputError for a controller whose
-    scale isn't given.
+    An integer minAvailable is used as it is, and the existing pods are the expected ones. For a percentage, or any
+    maxUnavailable, the expected count is the total scale of the pods' distinct controllers, and percentages are
+    rounded up. Pods without a controller add nothing. Raises InputError if a controller's scale is missing.
     """
     if isinstance(spec.min_available, int):
         return len(pods), spec.min_available
@@ -152,7 +148,7 @@ def expected_and_desired(spec: BudgetSpec, pods: Sequence[BudgetPod], scales: Ma
 
 
 class Eviction(Enum):
-    """What the API server answers to an eviction."""
+    """The API server's response to an eviction request."""
 
     ADMITTED = "deleted"
     TOO_MANY_REQUESTS = "TooManyRequests"
@@ -161,7 +157,7 @@ class Eviction(Enum):
 
 @dataclass(frozen=True)
 class EvictedPod:
-    """A pod that someone asks to evict."""
+    """The pod named in an eviction request."""
 
     name: str
     phase: str = "Running"
@@ -171,7 +167,7 @@ class EvictedPod:
 
 @dataclass(frozen=True)
 class EvictionAnswer:
-    """The answer, and the budget's status after it."""
+    """The outcome of an eviction request, and the budget's status afterward."""
 
     outcome: Eviction
     status: BudgetStatus | None
@@ -180,14 +176,11 @@ class EvictionAnswer:
 def admit_eviction(
     pod: EvictedPod, budgets: Sequence[tuple[BudgetSpec, BudgetStatus]], now_ns: int, *, dry_run: bool = False
 ) -> EvictionAnswer:
-    """Whether the pod may be evicted.
+    """Decide whether a pod may be evicted, given the budgets that match it.
 
-    budgets : those whose selector matches the pod
-
-    What doesn't run, or is going already, is deleted without asking. A pod that isn't
-    ready may go without using up the budget: always under AlwaysAllow, and else while the
-    budget has as many healthy pods as it wants and wants any. Any other is asked of the
-    budget, which allows one less afterwards and remembers the pod.
+    A pod that is not running, or is already terminating, is deleted without a budget check. A pod that is not ready
+    does not consume the budget if the policy is AlwaysAllow, or if current healthy >= desired healthy > 0. Any other
+    eviction consumes one allowed disruption, and the budget records the pod.
     """
     status = budgets[0][1] if budgets else None
     if pod.deleting or pod.phase in ("Pending", "Succeeded", "Failed") or status is None:
@@ -202,7 +195,7 @@ def admit_eviction(
 
 
 def _still_disrupted(pods: Iterable[BudgetPod], disrupted: Mapping[str, int], now_ns: int) -> dict[str, int]:
-    """The admitted evictions that no deletion has followed, and that aren't too old to believe in."""
+    """Return the admitted evictions that have not timed out or been followed by a deletion."""
     waiting = [pod.name for pod in pods if not pod.deleting and pod.name in disrupted]
     return {name: disrupted[name] for name in waiting if disrupted[name] + DISRUPTED_POD_TIMEOUT_NS >= now_ns}
 
@@ -211,7 +204,7 @@ def _expected_scale(pods: Iterable[BudgetPod], scales: Mapping[str, int]) -> int
     controllers = {pod.controller for pod in pods if pod.controller is not None}
     missing = sorted(controllers - scales.keys())
     if missing:
-        raise InputError(f"no scale of controller {missing[0]!r}, whose pods a disruption budget counts")
+        raise InputError(f"disruption budget: no scale for controller {missing[0]!r}, which owns matching pods")
     return sum(scales[controller] for controller in controllers)
 
 

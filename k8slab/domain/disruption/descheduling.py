@@ -1,7 +1,7 @@
-"""The descheduler's rules: which pods should go so that the scheduler may place them better. Pure.
+"""Descheduler strategies, which select pods to evict so that the scheduler can place them better.
 
-After sigs.k8s.io/descheduler's plug-ins. Nodes and pods are numbers here; amounts stand side by side, a
-tuple a node or pod, resource by resource.
+Based on the plugins of sigs.k8s.io/descheduler. Nodes and pods are identified by integers. The amounts of a node
+or pod are a sequence with one entry per resource.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from k8slab.domain.taints import unwelcome
 from k8slab.errors import InputError
 
 Amounts = Sequence[float]
-# Asks for a pod on its node; whether it goes.
+# Called with (pod, node) to request an eviction; returns whether the pod is evicted.
 Evict = Callable[[int, int], bool]
 
 
 @dataclass(frozen=True)
 class Movable:
-    """A pod that may be evicted. qos : 0 BestEffort, 1 Burstable, 2 Guaranteed"""
+    """A pod that may be evicted. `qos` is 0 for BestEffort, 1 for Burstable and 2 for Guaranteed."""
 
     pod: int
     request: Amounts
@@ -32,7 +32,7 @@ class Movable:
 
 @dataclass(frozen=True)
 class NodeUse:
-    """A node: what pods request, what they may, and those that may be evicted."""
+    """A node's requested and allocatable resources, and its evictable pods."""
 
     node: int
     used: Amounts
@@ -42,25 +42,25 @@ class NodeUse:
     taints: Taints = ()
 
     def percent(self, resource: int) -> float:
-        """Requested of allocatable; 0 where nothing is."""
+        """Return the requested amount as a percentage of allocatable, or 0 if none is allocatable."""
         has = self.allocatable[resource]
-        # In upstream's order, which rounds otherwise than 100 * used / has.
+        # Keep upstream's order of operations: 100 * used / allocatable rounds differently.
         return self.used[resource] / has * 100.0 if has else 0.0
 
     def part(self, resource: int, percent: float) -> int:
-        """So many per cent of what is allocatable, cut off: of 15 pods 33 % are 4."""
+        """Return a percentage of the allocatable amount, truncated: 33% of 15 pods is 4."""
         return int(percent * 0.01 * self.allocatable[resource])
 
 
 def eviction_order(pods: Iterable[Movable]) -> list[Movable]:
-    """Lowest priority first, then BestEffort before Burstable before Guaranteed."""
+    """Sort pods by ascending priority, then by QoS class: BestEffort, Burstable, Guaranteed."""
     return sorted(pods, key=lambda one: (one.priority, one.qos))
 
 
 def deviating(nodes: Sequence[NodeUse], low: Amounts, high: Amounts) -> tuple[list[float], list[float]]:
-    """Thresholds as deviations from the mean: mean - low and mean + high, within 0 to 100.
+    """Return the thresholds mean - `low` and mean + `high`, clipped to [0, 100].
 
-    A resource's mean is that of the nodes that have some of it.
+    The mean of a resource is taken over the nodes that have it.
     """
     shares = [[node.percent(r) for node in nodes if node.allocatable[r]] for r in range(len(low))]
     means = [sum(share) / max(len(share), 1) for share in shares]
@@ -77,17 +77,17 @@ def _goes(pod: int, node: int) -> bool:
 def low_node_utilization(
     nodes: Sequence[NodeUse], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0, evict: Evict = _goes
 ) -> list[tuple[int, int]]:
-    """(pod, node) that went, in order: from nodes over any target, while those under all thresholds have room.
+    """Evict pods from nodes above any target, while the nodes under all thresholds have capacity.
 
-    thresholds, targets : per cent by resource
-    evict : asked for one pod after another; for one that stays the next is tried
+    thresholds, targets : percentage per resource
+    evict               : called for one pod at a time; if it returns False, the next pod is tried
 
-    Raises InputError where a threshold is above its target.
+    Returns the evicted (pod, node) pairs in order. Raises InputError if a threshold is above its target.
     """
     for low, high in zip(thresholds, targets, strict=True):
         if not 0 <= low <= high <= 100:
             told = f"thresholds {list(thresholds)} and targets {list(targets)}"
-            raise InputError(f"{told}; wanted 0 <= threshold <= target <= 100")
+            raise InputError(f"{told}; expected 0 <= threshold <= target <= 100")
     resources = range(len(targets))
     under = [n for n in nodes if n.schedulable and all(n.percent(r) <= thresholds[r] for r in resources)]
     over = [n for n in nodes if any(n.percent(r) > targets[r] for r in resources)]
@@ -106,8 +106,10 @@ def low_node_utilization(
 def high_node_utilization(
     nodes: Sequence[NodeUse], thresholds: Amounts, number_of_nodes: int = 0, evict: Evict = _goes
 ) -> list[tuple[int, int]]:
-    """(pod, node) that went, in order: nodes with all resources at or below the thresholds are emptied, the least
-    used first, while the other schedulable nodes have room. evict : as in `low_node_utilization`"""
+    """Empty the nodes at or under all thresholds, while other schedulable nodes have capacity.
+
+    The least used node is emptied first. `evict` and the result are as in `low_node_utilization`.
+    """
     resources = range(len(thresholds))
     under = [n for n in nodes if all(n.percent(r) <= thresholds[r] for r in resources)]
     little = {n.node for n in under}
@@ -129,7 +131,7 @@ def _evicted(
     goes_on: Callable[[NodeUse, list[float]], bool],
     evict: Evict,
 ) -> list[tuple[int, int]]:
-    """others : where there is room; a pod that tolerates the taints of none of them stays"""
+    """Evict pods from `nodes` while capacity remains. Skip pods that tolerate no destination's taints."""
     found = []
     taints = {node.taints for node in others}
     for node in nodes:
@@ -149,9 +151,9 @@ def _evicted(
 def remove_duplicates(
     groups: Mapping[object, Mapping[int, Sequence[int]]], feasible_nodes: int
 ) -> list[tuple[int, int]]:
-    """(pod, node) to evict: of each group of like pods those beyond ceil(count / feasible nodes) on a node.
+    """Return (pod, node) for each duplicate beyond ceil(group size / feasible nodes) on a node.
 
-    groups : what makes pods alike (owners, namespace, images) -> node -> its pods, in the order they came
+    groups : duplicate key (owners, namespace, images) -> node -> its pods, in arrival order
     """
     found: list[tuple[int, int]] = []
     if feasible_nodes < 2:
@@ -165,13 +167,13 @@ def remove_duplicates(
 
 
 def spread_evictions(domains: Sequence[Sequence[int]], max_skew: int) -> list[int]:
-    """Pods to evict so that domains come within the skew; each domain's pods, those to go first last.
+    """Return the pods to evict to bring the topology domains within `max_skew`.
 
-    From the largest domain to the smallest at most half of what is beyond the skew moves, and no further
-    than the mean.
+    Each domain lists its pods with the preferred victims last. A move from the largest domain to the smallest
+    takes at most half of the excess skew, and takes neither domain past the mean.
     """
     if max_skew < 1:
-        raise InputError(f"max_skew={max_skew}; wanted 1 or more")
+        raise InputError(f"max_skew={max_skew}; expected 1 or more")
     sizes = sorted((list(pods) for pods in domains), key=len)
     found: list[int] = []
     if not sizes:

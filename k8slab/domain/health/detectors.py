@@ -1,8 +1,8 @@
-"""Failure detectors: until when a node that was heard from at these times is trusted. Pure.
+"""Failure detectors, which compute from heartbeat arrival times when a node is suspected.
 
-A detector is arithmetic on the times at which heartbeats arrived. Each arrival moves its deadline;
-it suspects the node from the deadline on, until the next arrival. So a node that is heard from in
-time makes no event, and a silent one makes one, at a time that is known as soon as it falls silent.
+Each arrival sets a new deadline. The node is suspected from that deadline until the next arrival. A node with
+timely heartbeats therefore causes no events, and a node that stops sending causes one, at a time that is known
+from its last heartbeat.
 """
 
 from __future__ import annotations
@@ -25,28 +25,54 @@ MILLISECOND_NS: Final = 1_000_000
 
 @runtime_checkable
 class FailureDetector(Protocol):
-    """Any object with these two members is a detector; a user's own may stand in a notebook cell.
+    """Protocol for failure detectors: any object with `memory` and `deadlines`.
 
-    memory : how many of the last arrivals a deadline depends on, at the most
+    A detector may also define `patience_ns`. This guarantees that it never suspects a node after a heartbeat gap of
+    at most that length, so the simulation can skip shorter faults.
 
-    One that has `patience_ns` as well promises to suspect no node that was silent no longer than
-    that, so that shorter faults needn't be looked at.
+    Attributes
+    ----------
+    memory : int
+        Maximum number of recent arrivals on which a deadline depends.
     """
 
     @property
     def memory(self) -> int: ...
 
     def deadlines(self, arrivals_ns: Ints) -> Ints:
-        """int64[K]: from when on the node is suspected if nothing came after each of these arrivals.
+        """Return, for each arrival, when the node is suspected if no later heartbeat arrives.
 
-        arrivals_ns : int64[K], ascending. Deadline k may depend on arrivals 0..k alone, and
-                      isn't before arrival k.
+        Parameters
+        ----------
+        arrivals_ns : ndarray of int64, shape (K,)
+            Heartbeat arrival times in nanoseconds, ascending.
+
+        Returns
+        -------
+        ndarray of int64, shape (K,)
+            Deadlines in nanoseconds. Deadline k may depend only on arrivals 0 to k, and must not precede arrival k.
         """
 
 
 @dataclass(frozen=True)
 class FixedTimeout:
-    """Suspects a node that was silent for `timeout_ns`."""
+    """Failure detector that suspects a node a fixed time after its last heartbeat.
+
+    Parameters
+    ----------
+    timeout_ns : int
+        Time without a heartbeat after which the node is suspected, in nanoseconds.
+
+    Attributes
+    ----------
+    memory : int
+        Number of arrivals on which a deadline depends; always 1.
+
+    Raises
+    ------
+    InputError
+        If `timeout_ns` is not positive.
+    """
 
     timeout_ns: int
     memory = 1
@@ -56,22 +82,42 @@ class FixedTimeout:
 
     @property
     def patience_ns(self) -> int:
-        """Shorter silence is none."""
+        """Longest heartbeat gap that never causes suspicion, in nanoseconds."""
         return self.timeout_ns
 
     def deadlines(self, arrivals_ns: Ints) -> Ints:
-        """Each arrival and the timeout."""
+        """Return each arrival time plus the timeout.
+
+        Parameters
+        ----------
+        arrivals_ns : ndarray of int64, shape (K,)
+            Heartbeat arrival times in nanoseconds, ascending.
+
+        Returns
+        -------
+        ndarray of int64, shape (K,)
+            When the node is suspected if no later heartbeat arrives, in nanoseconds.
+        """
         return arrivals_ns + self.timeout_ns
 
 
 @dataclass(frozen=True)
 class LeaseMonitor:
-    """The node lifecycle controller: it looks every `period_ns`, and only what it saw counts.
+    """Failure detector of the node lifecycle controller, which checks node leases periodically.
 
-    A heartbeat is dated by the pass that sees it, the first one at or after it. The node is Unknown
-    at the first pass that is later than that by more than `grace_ns`, strictly; so between grace
-    and grace + 2 periods after the heartbeat. This is `NodeMonitor.observe` told in one step.
+    A heartbeat is dated by the first pass at or after its arrival. The node becomes Unknown at the first pass that
+    is strictly more than `grace_ns` later, which is between grace and grace + 2 periods after the heartbeat. This
+    is the closed form of `NodeMonitor.observe`.
 
+    Parameters
+    ----------
+    grace_ns : int, default 50 s
+        Node monitor grace period, in nanoseconds.
+    period_ns : int, default 5 s
+        Time between passes, in nanoseconds.
+
+    Examples
+    --------
     >>> LeaseMonitor().deadlines(np.array([1, 5], dtype=np.int64) * SECOND_NS) // SECOND_NS
     array([60, 60])
     """
@@ -86,30 +132,48 @@ class LeaseMonitor:
 
     @property
     def patience_ns(self) -> int:
-        """Shorter silence is none: a heartbeat is never seen before it arrives."""
+        """Longest gap that never causes suspicion: no heartbeat is dated before its arrival."""
         return self.grace_ns
 
     def deadlines(self, arrivals_ns: Ints) -> Ints:
-        """The pass at which each would be judged too old."""
+        """Return, for each arrival, the time of the first pass that finds it expired."""
         seen = -(-arrivals_ns // self.period_ns) * self.period_ns
         return ((seen + self.grace_ns) // self.period_ns + 1) * self.period_ns
 
 
 @dataclass(frozen=True)
 class PhiAccrual:
-    """Suspects a node once its silence is as unlikely as 10^-threshold, by the intervals seen so far.
+    """Failure detector that adapts its timeout to the observed heartbeat intervals.
 
-    Hayashibara, Defago, Yared, Katayama, "The phi accrual failure detector" (SRDS 2004), section 4:
-    phi(t) = -log10(P_later(t - t_last)), where P_later is the tail of a normal distribution with
-    the mean and variance of the last `window` intervals. phi is at the threshold when
-    t = t_last + mean + deviation * Q(10^-threshold), Q the normal tail's inverse.
+    A node is suspected once the probability of so long a gap falls to ``10**-threshold``.
 
-    expected_ns      : the interval that is assumed before there is one
-    min_deviation_ns : the deviation is never taken for less: intervals that never vary would make
-                       a heartbeat that is a millisecond late unbelievable
-    longest_ns       : longer intervals were failures, not the network, and aren't learnt from
+    Parameters
+    ----------
+    threshold : float, default 8.0
+        Value of phi at which the node is suspected; at most 300.
+    window : int, default 100
+        Number of recent intervals from which the mean and standard deviation are estimated.
+    expected_ns : int, default 10 s
+        Interval assumed until one has been observed, in nanoseconds.
+    min_deviation_ns : int, default 500 ms
+        Lower bound on the standard deviation, in nanoseconds. Without it, perfectly regular heartbeats would make
+        a delay of one millisecond look like a failure.
+    longest_ns : int, default 120 s
+        Intervals longer than this, in nanoseconds, are treated as outages and excluded from the estimates.
 
-    Intervals are measured in milliseconds, so that sums are exact integers.
+    Raises
+    ------
+    InputError
+        If a parameter is not positive, or `threshold` exceeds 300.
+
+    Notes
+    -----
+    From Hayashibara, Defago, Yared and Katayama, "The phi accrual failure detector" (SRDS 2004), section 4:
+    ``phi(t) = -log10(P_later(t - t_last))``, where ``P_later`` is the tail of a normal distribution with the mean
+    and variance of the last `window` intervals. Phi reaches the threshold at
+    ``t = t_last + mean + deviation * Q(10**-threshold)``, where ``Q`` is the inverse of the normal tail.
+
+    Intervals are measured in milliseconds, so that their sums are exact integers.
     """
 
     threshold: float = 8.0
@@ -122,30 +186,42 @@ class PhiAccrual:
         for name in ("threshold", "window", "expected_ns", "min_deviation_ns", "longest_ns"):
             check_positive(getattr(self, name), f"{self}: {name}", allow_infinity=True)
         if self.threshold > 300:
-            raise InputError(f"{self}: a chance of 10^-{self.threshold:g} is no number any more; wanted 300 or less")
+            raise InputError(f"{self}: probability 10^-{self.threshold:g} is too small; expected a threshold <= 300")
 
     @property
     def memory(self) -> int:
+        """Maximum number of recent arrivals on which a deadline depends."""
         return self.window + 1
 
     @property
     def deviations(self) -> float:
-        """How many deviations beyond the mean the threshold is."""
+        """Number of standard deviations above the mean at which phi reaches the threshold."""
         return -NormalDist().inv_cdf(10.0**-self.threshold)
 
     def deadlines(self, arrivals_ns: Ints) -> Ints:
-        """Each arrival, the mean interval, and the threshold's deviations."""
+        """Return, for each arrival, the time at which phi reaches the threshold.
+
+        Parameters
+        ----------
+        arrivals_ns : ndarray of int64, shape (K,)
+            Heartbeat arrival times in nanoseconds, ascending.
+
+        Returns
+        -------
+        ndarray of int64, shape (K,)
+            When the node is suspected if no later heartbeat arrives, in nanoseconds.
+        """
         mean_ms, deviation_ms = self._learnt(np.diff(arrivals_ns))
         wait_ns = (mean_ms + self.deviations * deviation_ms) * MILLISECOND_NS
         return arrivals_ns + np.maximum(wait_ns, 0).astype(np.int64)
 
     def _learnt(self, intervals_ns: Ints) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
-        """Mean and deviation in milliseconds after each arrival."""
+        """Return the mean and standard deviation of the intervals after each arrival, in milliseconds."""
         ms = intervals_ns // MILLISECOND_NS
         believed = intervals_ns <= self.longest_ns
         sums = _running(ms[believed])
         squares = _running((ms * ms)[believed])
-        # Before the first arrival there is no interval; then as many as were believed.
+        # Number of valid intervals up to each arrival; the first arrival has none.
         last = np.concatenate([[0], np.cumsum(believed)])
         first = np.maximum(last - self.window, 0)
         count = last - first
@@ -155,17 +231,17 @@ class PhiAccrual:
         spread = np.sqrt(some * square - total * total) / some
         floor = self.min_deviation_ns / MILLISECOND_NS
         expected = self.expected_ns / MILLISECOND_NS
-        # An interval alone has no deviation; the first guess is a quarter, as Akka takes it.
+        # One interval has no deviation. Like Akka, start with a quarter of the expected interval.
         mean = np.where(count > 0, mean, expected)
         return mean, np.maximum(np.where(count > 1, spread, expected / 4), floor)
 
 
 class Suspicions(NamedTuple):
-    """When a detector suspected nodes, by node and then by time.
+    """Intervals in which a detector suspected nodes, sorted by node and then by time.
 
     node_rows : int64[S]
     start_ns  : int64[S]
-    end_ns    : int64[S]  when it heard from the node again, or the run's end
+    end_ns    : int64[S]  the next heartbeat's arrival, or the end of the run
     """
 
     node_rows: Ints
@@ -174,13 +250,12 @@ class Suspicions(NamedTuple):
 
 
 def suspected(detector: FailureDetector, arrivals_ns: Ints, until_ns: int) -> tuple[Ints, Ints]:
-    """(start, end) int64[S] of the times at which one node is suspected.
+    """Return the intervals in which one node is suspected, as (start, end), each int64[S].
 
-    arrivals_ns : int64[K], ascending; before the first the node is trusted
-    until_ns    : the end of the last suspicion, if nothing ends it earlier
+    arrivals_ns : int64[K], ascending; the node is not suspected before the first arrival
+    until_ns    : the end of the last interval, if no heartbeat ends it
 
-    Raises PluginError where a detector of the user's returns anything but K deadlines, none of
-    them before its arrival.
+    Raises PluginError unless the detector returns K integer deadlines, none of which precedes its arrival.
     """
     if not len(arrivals_ns):
         return arrivals_ns[:0], arrivals_ns[:0]
@@ -195,8 +270,8 @@ def _checked(detector: FailureDetector, arrivals_ns: Ints) -> Ints:
     name = type(detector).__name__
     if found.shape != arrivals_ns.shape or found.dtype.kind not in "iu":
         raise PluginError(
-            f"detector {name}: deadlines of shape {found.shape} and dtype {found.dtype} for {len(arrivals_ns):,} "
-            f"arrivals; wanted int64[{len(arrivals_ns)}], in nanoseconds"
+            f"detector {name}: returned deadlines of shape {found.shape} and dtype {found.dtype} for "
+            f"{len(arrivals_ns):,} arrivals; expected int64[{len(arrivals_ns)}], in nanoseconds"
         )
     early = found < arrivals_ns
     if early.any():

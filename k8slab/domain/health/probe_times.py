@@ -1,7 +1,8 @@
-"""When probes change their mind: the outcome of `probes.step`, repeated period by period, without repeating it. Pure.
+"""Closed-form times at which probe results change.
 
-A container's health is a few instants: since when its application answers, from when to when it
-is ill. Between them every probe says the same, so verdicts are divisions.
+The results equal those of calling `probes.step` once per period. A container's history consists of at most four
+intervals: starting, healthy, unhealthy and recovered. Every probe within an interval has the same result, so the
+time at which a threshold is reached follows from a division. The cost does not depend on the number of periods.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ _BAD: Final = ProbeResult.FAILURE
 
 @dataclass(frozen=True)
 class Probes:
-    """A container's probes, None for those it doesn't have.
+    """The probes of a container; None for a probe that is not configured.
 
-    timeout_seconds : a probe that takes longer has failed
-    latency_seconds : how long the application takes to answer; a slow node multiplies it
+    timeout_seconds : a probe that takes longer fails
+    latency_seconds : the application's response time, which a slow node multiplies
     """
 
     startup: Probe | None = None
@@ -37,25 +38,26 @@ class Probes:
         for kind in ProbeKind:
             probe: Probe | None = getattr(self, kind.value)
             if probe is not None and probe.kind is not kind:
-                raise InputError(f"a {probe.kind.value} probe in the place of the {kind.value} probe")
+                raise InputError(f"probes, {kind.value}: got a {probe.kind.value} probe; expected a {kind.value} probe")
         if not 0 <= self.latency_seconds <= self.timeout_seconds:
             raise InputError(
-                f"probes: latency_seconds={self.latency_seconds:g} above timeout_seconds={self.timeout_seconds:g}: "
-                "every probe would fail; wanted 0 <= latency <= timeout"
+                f"probes: latency_seconds={self.latency_seconds:g}, timeout_seconds={self.timeout_seconds:g}; "
+                "expected 0 <= latency <= timeout, or every probe would fail"
             )
 
     def fail_at(self, factor: float) -> bool:
-        """Whether they fail where everything takes `factor` times as long."""
+        """Return whether the probes time out if the latency is multiplied by `factor`."""
         return self.latency_seconds * factor > self.timeout_seconds
 
 
 class Life(NamedTuple):
-    """One container.
+    """Health history of one container.
 
-    worker_ns  : when its pod came to the node: probes tick from then on
-    started_ns : when the container started
-    up_ns      : since when its application answers
-    ill_ns, well_ns : from when to when it doesn't; NEVER
+    worker_ns    : when its pod was bound; probe periods are counted from this time
+    started_ns   : when the container started
+    up_ns        : when its application begins to respond
+    unhealthy_ns : when it stops responding, or NEVER
+    recovered_ns : when it responds again, or NEVER
     """
 
     worker_ns: int
@@ -66,11 +68,11 @@ class Life(NamedTuple):
 
 
 class Verdicts(NamedTuple):
-    """What the kubelet does about a container.
+    """The kubelet's actions on a container.
 
-    ready    : (instant, whether it is ready from then on), in order; it isn't ready before the first
-    kills_ns : when it is killed, NEVER; nothing is said of later
-    killer   : the probe that has it killed
+    ready     : (time, is ready) transitions in order; the container starts not ready
+    kills_ns  : when it is killed, or NEVER; later transitions are omitted
+    killed_by : the probe that causes the kill
     """
 
     ready: tuple[tuple[int, bool], ...]
@@ -79,10 +81,10 @@ class Verdicts(NamedTuple):
 
 
 def verdicts(probes: Probes, life: Life) -> Verdicts:
-    """When a container becomes ready and ceases to be, and when it is killed.
+    """Return when a container's readiness changes and when it is killed.
 
-    Without a readiness probe it is ready once it has started, which a startup probe says.
-    Probes other than the startup probe begin at the tick after the one that found it started.
+    Without a readiness probe, a container is ready once it has started, as determined by the startup probe if it has
+    one. The other probes begin in the period after the startup probe succeeds.
     """
     started_ns, kills_ns, killer = life.started_ns, NEVER, None
     if probes.startup is not None:
@@ -103,7 +105,7 @@ def verdicts(probes: Probes, life: Life) -> Verdicts:
 
 
 def _verdicts(probe: Probe, life: Life, from_ns: int) -> Iterator[tuple[int, ProbeResult]]:
-    """The instants at which a probe that begins at `from_ns` changes what it holds."""
+    """Yield (time, result) for each change in the state of a probe that begins at `from_ns`."""
     period_ns = probe.period_seconds * SECOND_NS
     from_ns = max(from_ns, life.started_ns + probe.initial_delay_seconds * SECOND_NS, life.worker_ns)
     needed = {_GOOD: probe.success_threshold, _BAD: probe.failure_threshold}
@@ -122,7 +124,7 @@ def _verdicts(probe: Probe, life: Life, from_ns: int) -> Iterator[tuple[int, Pro
 
 
 def _spells(life: Life) -> Iterator[tuple[int, int, ProbeResult]]:
-    """The container's life in pieces in which every probe says the same."""
+    """Yield (start, end, result) for each interval in which the probe result is constant."""
     up_ns = max(life.up_ns, life.started_ns)
     yield life.started_ns, up_ns, _BAD
     ill_ns = max(life.ill_ns, up_ns)

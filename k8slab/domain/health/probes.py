@@ -1,7 +1,8 @@
-"""Startup, liveness and readiness probes: what one step of the kubelet's probe worker does. Pure.
+"""Startup, liveness and readiness probes: one step of the kubelet's probe worker.
 
-After pkg/kubelet/prober/worker.go, doProbe. The caller probes (or knows what a probe would
-say) and holds the worker's state; a period that changes nothing needs no call.
+Based on doProbe in pkg/kubelet/prober/worker.go. The caller supplies the probe result and stores the worker's
+state. It may skip periods that change nothing. `step` is the reference implementation for `probe_times`, and
+the conformance tests check it against upstream.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from k8slab.errors import InputError
 
 
 class ProbeKind(Enum):
-    """Which of a container's three probes."""
+    """The type of a container probe."""
 
     STARTUP = "startup"
     LIVENESS = "liveness"
@@ -22,7 +23,7 @@ class ProbeKind(Enum):
 
 
 class ProbeResult(Enum):
-    """What a probe said, or what a worker holds to be so."""
+    """The result of one probe, or the state that a worker reports."""
 
     SUCCESS = "Success"
     FAILURE = "Failure"
@@ -30,7 +31,7 @@ class ProbeResult(Enum):
 
 
 class ProbedContainer(Enum):
-    """What the kubelet sees of the container it probes."""
+    """The status of the probed container, as the kubelet sees it."""
 
     NO_POD_STATUS = "no_pod_status"
     NO_STATUS = "no_status"
@@ -48,7 +49,7 @@ INITIAL_RESULT: Final = {
 
 @dataclass(frozen=True)
 class Probe:
-    """A probe as a container states it; the field names are the API's."""
+    """A container's probe configuration, with the field names of the Kubernetes API."""
 
     kind: ProbeKind
     initial_delay_seconds: int = 0
@@ -58,23 +59,23 @@ class Probe:
 
     def __post_init__(self) -> None:
         if self.period_seconds < 1:
-            raise InputError(f"{self}: wanted a period of 1 s or more")
+            raise InputError(f"{self}: expected a period of 1 s or more")
         if self.success_threshold < 1 or self.failure_threshold < 1 or self.initial_delay_seconds < 0:
-            raise InputError(f"{self}: wanted thresholds of 1 or more and a delay of 0 s or more")
+            raise InputError(f"{self}: expected thresholds of 1 or more and a delay of 0 s or more")
         if self.kind is not ProbeKind.READINESS and self.success_threshold != 1:
             raise InputError(
-                f"success threshold {self.success_threshold} of a {self.kind.value} probe; Kubernetes wants 1"
+                f"{self.kind.value} probe: success threshold is {self.success_threshold}; Kubernetes requires 1"
             )
 
 
 @dataclass(frozen=True)
 class Sight:
-    """What a worker sees at one step.
+    """The input to one step of a probe worker.
 
-    new_container        : the container's id is another than at the last step, or the first
-    container_age_seconds: since it started, whole seconds
-    started              : the startup probe has succeeded, or there is none
-    result               : what the probe would say; None for a probe that itself broke
+    result                : the result if the probe runs; None if the prober itself has an error
+    new_container         : the container ID differs from the previous step, or this is the first container
+    container_age_seconds : whole seconds since the container started
+    started               : the startup probe has succeeded, or there is none
     """
 
     result: ProbeResult | None
@@ -89,12 +90,12 @@ class Sight:
 
 @dataclass(frozen=True)
 class ProbeWorker:
-    """Where a worker stands.
+    """The state of a probe worker.
 
-    state      : what the probe is held to say; None before the first container
-    run_result : what it said last, and `run_length` how often in a row
-    on_hold    : nothing is probed until there is another container
-    ended      : the worker probes no more
+    state      : the reported result; None before the first container
+    run_result : the latest result, which occurred `run_length` times in a row
+    on_hold    : probing is paused until there is a new container
+    ended      : the worker has stopped
     """
 
     state: ProbeResult | None = None
@@ -105,12 +106,12 @@ class ProbeWorker:
 
 
 def step(probe: Probe, worker: ProbeWorker, sight: Sight) -> ProbeWorker:
-    """The worker after one period.
+    """Return the worker's state after one period.
 
-    A result counts once it came as often in a row as its threshold. A failed liveness or
-    startup probe puts the worker on hold, as the container is killed; so does a startup
-    probe that succeeded, as it has done its work. Until the startup probe has succeeded
-    the two others wait; during the initial delay all do.
+    A result takes effect once it has occurred as many times in a row as its threshold. A failed liveness or startup
+    probe puts the worker on hold, because the container is killed. So does a successful startup probe, which is
+    not needed again. The other two probes do not run until the startup probe has succeeded, and none runs during
+    its initial delay.
     """
     if sight.container is ProbedContainer.NO_POD_STATUS:
         return worker
@@ -131,7 +132,7 @@ def step(probe: Probe, worker: ProbeWorker, sight: Sight) -> ProbeWorker:
         return worker
     if sight.result is None:
         return worker
-    # A probe that didn't break and still can't tell has failed, lest the container be taken for healthy.
+    # An Unknown result counts as a failure, so that the container is not mistaken for healthy.
     return _count(probe, worker, ProbeResult.SUCCESS if sight.result is ProbeResult.SUCCESS else ProbeResult.FAILURE)
 
 

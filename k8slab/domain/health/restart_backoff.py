@@ -1,6 +1,6 @@
-"""When a container that ended runs again: the restart policy, and the wait before it. Pure.
+"""Container restart policies and crash-loop backoff.
 
-The kubelet's rules (kuberuntime, client-go's flowcontrol.Backoff without jitter).
+Based on the kubelet's kuberuntime package and client-go's flowcontrol.Backoff, without jitter.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RESTART_POLICIES: Final = ("Always", "OnFailure", "Never")
 
 
 class ContainerState(Enum):
-    """What the kubelet knows of a container."""
+    """The state of a container, as the kubelet sees it."""
 
     NO_HISTORY = "no_history"
     RUNNING = "running"
@@ -27,10 +27,10 @@ class ContainerState(Enum):
 
 
 def restarts(restart_policy: str, state: ContainerState, exit_code: int = 0) -> bool:
-    """Whether the kubelet starts the container.
+    """Return whether the kubelet starts the container.
 
-    What runs is left alone, what never ran or can't be told is started, and what exited
-    goes by the policy. Raises UnknownName for the policy.
+    A running container is left alone. One that never ran, or whose state is unknown, is started. One that exited
+    follows the restart policy. Raises UnknownName if the policy is not valid.
 
     >>> restarts("OnFailure", ContainerState.EXITED, exit_code=1), restarts("Never", ContainerState.NO_HISTORY)
     (True, True)
@@ -43,8 +43,9 @@ def restarts(restart_policy: str, state: ContainerState, exit_code: int = 0) -> 
 
 
 def moves_on(restarts_there: int, most: int | None) -> bool:
-    """Whether a pod that was restarted so often on one node is placed anew when it fails; None is never, as the
-    kubelet has it.
+    """Return whether a failed pod has used up its restarts on one node and must be rescheduled.
+
+    A limit of None means never, as in Kubernetes.
 
     >>> moves_on(2, 3), moves_on(3, 3), moves_on(99, None)
     (False, True, False)
@@ -54,7 +55,7 @@ def moves_on(restarts_there: int, most: int | None) -> bool:
 
 @dataclass(frozen=True)
 class BackoffEntry:
-    """How long one container waits, and when that was last doubled."""
+    """The current backoff delay of one container, and when it was last updated."""
 
     wait_ns: int
     last_update_ns: int
@@ -62,11 +63,10 @@ class BackoffEntry:
 
 @dataclass(frozen=True)
 class Backoff:
-    """Waits that double from an initial one to a maximum, and start anew after two maxima of quiet.
+    """Exponential backoff that doubles from `initial_ns` to `max_ns`.
 
-    Entries are values, the caller keeps them, one a container; None is a container that
-    never failed. All ages are compared strictly: two maxima to the nanosecond are no
-    quiet yet.
+    The caller stores one immutable entry per container, or None if the container never failed. An entry expires
+    after strictly more than 2 * `max_ns` without an update, and the next delay is then `initial_ns` again.
     """
 
     initial_ns: int = CRASH_LOOP_INITIAL_NS
@@ -75,27 +75,27 @@ class Backoff:
     def __post_init__(self) -> None:
         if not 0 < self.initial_ns <= self.max_ns:
             raise InputError(
-                f"a back-off from {self.initial_ns:,} ns to {self.max_ns:,} ns; wanted 0 < initial_ns <= max_ns"
+                f"backoff from {self.initial_ns:,} ns to {self.max_ns:,} ns; expected 0 < initial_ns <= max_ns"
             )
 
     def next(self, entry: BackoffEntry | None, now_ns: int, event_ns: int | None = None) -> BackoffEntry:
-        """The entry after one more failure, that happened at `event_ns` (now, if it isn't said)."""
+        """Return the entry after another failure at `event_ns`, which defaults to `now_ns`."""
         if entry is None or self._quiet(entry, now_ns if event_ns is None else event_ns):
             return BackoffEntry(self.initial_ns, now_ns)
         return BackoffEntry(min(2 * entry.wait_ns, self.max_ns), now_ns)
 
     def waits(self, entry: BackoffEntry | None, event_ns: int, now_ns: int) -> bool:
-        """Whether what ended at `event_ns` must wait still."""
+        """Return whether a container that exited at `event_ns` is still in backoff."""
         return entry is not None and not self._quiet(entry, event_ns) and now_ns - event_ns < entry.wait_ns
 
     def waits_since_update(self, entry: BackoffEntry | None, now_ns: int) -> bool:
-        """Whether the wait that began with the entry's last update lasts still."""
+        """Return whether the delay that began at the entry's last update is still running."""
         if entry is None or self._quiet(entry, now_ns):
             return False
         return now_ns - entry.last_update_ns < entry.wait_ns
 
     def forgets(self, entry: BackoffEntry, now_ns: int) -> bool:
-        """Whether the entry is so old that it may be thrown away: the next failure would start anew."""
+        """Return whether the entry has expired and can be discarded."""
         return self._quiet(entry, now_ns)
 
     def _quiet(self, entry: BackoffEntry, at_ns: int) -> bool:
@@ -104,10 +104,10 @@ class Backoff:
 
 @dataclass(frozen=True)
 class RestartDecision:
-    """What becomes of a container that ended.
+    """The outcome for a container that exited.
 
-    at_ns : when it starts, None for never
-    entry : its back-off from then on
+    at_ns : when it restarts, or None for never
+    entry : its updated backoff entry
     """
 
     at_ns: int | None
@@ -117,11 +117,11 @@ class RestartDecision:
 def restart_after_exit(
     backoff: Backoff, entry: BackoffEntry | None, restart_policy: str, exit_code: int, finished_ns: int
 ) -> RestartDecision:
-    """When a container that ended at `finished_ns` starts again.
+    """Decide when a container that exited at `finished_ns` restarts.
 
-    It waits from its end for the back-off that its earlier failures earned, then the
-    back-off is doubled; ending well counts as a failure does. A container that ran for
-    more than two maxima starts at once, with the initial wait ahead of the next time.
+    The restart is delayed from the exit by the current backoff, which then doubles. A successful exit counts like a
+    failure. A container that ran for more than 2 * `max_ns` restarts immediately, and its next delay is the initial
+    one.
     """
     if not restarts(restart_policy, ContainerState.EXITED, exit_code):
         return RestartDecision(None, entry)

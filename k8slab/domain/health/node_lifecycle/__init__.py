@@ -1,1 +1,1 @@
-"""The node lifecycle and taint eviction controllers' rules: who is held to be alive, and what goes from a dead node."""
+"""Rules of the node lifecycle and taint eviction controllers: node readiness, taints and evictions."""

@@ -1,6 +1,6 @@
-"""The queue in which a zone's silent nodes wait to be tainted, at no more than a rate. Pure: it is told the time.
+"""Rate-limited queue of the unhealthy nodes of one zone that are due for a NoExecute taint.
 
-After pkg/controller/nodelifecycle/scheduler/rate_limited_queue.go.
+Based on pkg/controller/nodelifecycle/scheduler/rate_limited_queue.go. The caller passes in the time.
 """
 
 from __future__ import annotations
@@ -13,24 +13,27 @@ from k8slab.errors import InputError
 
 
 class TokenBucket:
-    """One token at the most, filled again at `rate_per_s`; a rate of 0 never gives one, infinity always does."""
+    """Token bucket of size one that refills at `rate_per_s`.
+
+    A rate of 0 never grants a token, and an infinite rate always does.
+    """
 
     def __init__(self, rate_per_s: float) -> None:
         if not rate_per_s >= 0:
-            raise InputError(f"a rate of {rate_per_s!r} a second; wanted 0 or more")
+            raise InputError(f"rate_per_s={rate_per_s!r}; expected 0 or more")
         self.rate_per_s = rate_per_s
-        # An instant, not a fraction of a token: that would be rounded each time somebody asks in vain.
+        # Store a time, because a fractional token count would be rounded on every failed attempt.
         self._taken_ns: int | None = None
 
     def take(self, now_ns: int) -> bool:
-        """Take a token, if there is one."""
+        """Take a token if one is available, and return whether it was."""
         if self.next_ns(now_ns) != now_ns:
             return False
         self._taken_ns = now_ns
         return True
 
     def next_ns(self, now_ns: int) -> int | None:
-        """When there will be a token if none is taken before; None for never."""
+        """Return when the next token is available, or None if the rate is 0."""
         if self.rate_per_s == 0:
             return None
         if self.rate_per_s == float("inf") or self._taken_ns is None:
@@ -39,29 +42,29 @@ class TokenBucket:
 
 
 class EvictionQueue:
-    """Names that wait their turn, first come first served.
+    """Rate-limited FIFO queue of node names.
 
-    A name that was handed out successfully is known still, and isn't taken in again until
-    it is removed: the node became healthy.
+    A name that was processed successfully stays known. It cannot be added again until it is removed, which happens
+    when the node becomes healthy.
     """
 
     def __init__(self, rate_per_s: float) -> None:
         self._limiter = TokenBucket(rate_per_s)
-        self._due: dict[str, tuple[int, int]] = {}  # name -> (when it is due, its number)
+        self._due: dict[str, tuple[int, int]] = {}  # name -> (due time, sequence number)
         self._known: set[str] = set()
         self._numbers = 0
 
     @property
     def rate_per_s(self) -> float:
-        """How many names a second it hands out at the most."""
+        """Maximum number of names processed per second."""
         return self._limiter.rate_per_s
 
     def __iter__(self) -> Iterator[str]:
-        """The names that wait, the next one first."""
+        """Iterate over the queued names, earliest first."""
         return iter(sorted(self._due, key=self._due.__getitem__))
 
     def add(self, name: str, now_ns: int) -> bool:
-        """Let it wait from now on; False if it is known already."""
+        """Queue a name. Return False if it is already known."""
         if name in self._known:
             return False
         self._known.add(name)
@@ -69,19 +72,22 @@ class EvictionQueue:
         return True
 
     def remove(self, name: str) -> bool:
-        """Forget it, so that it may come again; False if it wasn't known."""
+        """Forget a name, so that it can be added again. Return False if it was not known."""
         self._due.pop(name, None)
         known = name in self._known
         self._known.discard(name)
         return known
 
     def clear(self) -> None:
-        """Forget all."""
+        """Forget all names."""
         self._due.clear()
         self._known.clear()
 
     def swap_rate(self, rate_per_s: float, now_ns: int) -> None:
-        """Another rate from now on, below 0 as 0. If the old one has no token now, neither does the new one, once."""
+        """Change the rate, treating a negative one as 0.
+
+        If the old limiter has no token available, the new one also starts empty.
+        """
         rate_per_s = max(rate_per_s, 0.0)
         if rate_per_s == self.rate_per_s:
             return
@@ -91,15 +97,15 @@ class EvictionQueue:
         self._limiter = limiter
 
     def next_ns(self, now_ns: int) -> int | None:
-        """When the next name can be handed out, None if none waits or the rate is 0."""
+        """Return when the next name can be processed, or None if the queue is empty or the rate is 0."""
         token_ns = self._limiter.next_ns(now_ns) if self._due else None
         return None if token_ns is None else max(token_ns, min(due for due, _ in self._due.values()))
 
     def hand_out(self, accept: Callable[[str], bool], now_ns: int, retry_after_ns: int = 0) -> list[str]:
-        """Offer the names that are due, in order, while there are tokens; the names that were offered.
+        """Pass the due names to `accept`, in order, while tokens last. Return the names passed.
 
-        One that `accept` refuses waits `retry_after_ns` and one nanosecond more, so that it
-        isn't offered twice at one instant.
+        A rejected name is queued again after `retry_after_ns` plus one nanosecond, so that it is not offered twice in
+        one time step.
         """
         offered = []
         while self._due and self._limiter.take(now_ns):

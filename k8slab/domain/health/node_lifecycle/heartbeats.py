@@ -1,7 +1,7 @@
-"""When a silent node's conditions become Unknown. Pure.
+"""Rule for when the conditions of a node that sends no heartbeats become Unknown.
 
-After the node lifecycle controller's tryUpdateNodeHealth. What a node last said is dated by
-the controller's own clock: when it first saw the news, not when the node says it wrote them.
+Based on the node lifecycle controller's tryUpdateNodeHealth. A heartbeat is dated by the controller's clock when
+it is first observed, not by the timestamp that the node wrote.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ STATUS_UNKNOWN: Final = "NodeStatusUnknown"
 
 @dataclass(frozen=True)
 class NodeSight:
-    """What the controller reads of a node in one pass.
+    """The fields of a node that the controller reads in one pass.
 
     ready            : "True", "False" or "Unknown"; None if the node never posted a status
-    heartbeat_ns     : of the Ready condition, None with `ready`
-    lease_renewed_ns : of the node's lease, None without one
+    heartbeat_ns     : heartbeat time of the Ready condition; None if `ready` is None
+    lease_renewed_ns : renewal time of the node's lease; None if it has no lease
     """
 
     created_ns: int
@@ -34,12 +34,12 @@ class NodeSight:
 
     def __post_init__(self) -> None:
         if (self.ready is None) != (self.heartbeat_ns is None):
-            raise InputError(f"{self}: a Ready condition and its heartbeat come together, or neither does")
+            raise InputError(f"{self}: expected both ready and heartbeat_ns, or neither")
 
 
 @dataclass(frozen=True)
 class NodeHealth:
-    """What the controller remembers of a node: the news it saw last, and when it saw them."""
+    """The last heartbeat and lease renewal seen for a node, and when they were seen (`probe_ns`)."""
 
     heartbeat_ns: int | None
     lease_renewed_ns: int | None
@@ -48,9 +48,9 @@ class NodeHealth:
 
 @dataclass(frozen=True)
 class HealthChange:
-    """What a pass makes of a node; the other conditions become Unknown with Ready.
+    """A change to a node's Ready condition. Its other conditions become Unknown too.
 
-    pods_not_ready : Ready leaves True, so the node's pods are marked not ready at once
+    pods_not_ready : Ready was True, so the node's pods are marked not ready immediately
     """
 
     reason: str
@@ -60,7 +60,7 @@ class HealthChange:
 
 @dataclass(frozen=True)
 class NodeMonitor:
-    """The two graces."""
+    """Applies the node monitor grace period and the startup grace period."""
 
     grace_ns: int = GRACE_NS
     startup_grace_ns: int = STARTUP_GRACE_NS
@@ -68,10 +68,10 @@ class NodeMonitor:
     def observe(
         self, sight: NodeSight, remembered: NodeHealth | None, now_ns: int
     ) -> tuple[NodeHealth, HealthChange | None]:
-        """One pass over one node: what to remember, and the change, if there is one.
+        """Check one node. Return its updated health record and the condition change, if any.
 
-        Ready becomes Unknown when now > probe time + grace, strictly. A node that never
-        posted a status is dated by its creation and given the startup grace.
+        Ready becomes Unknown when now > probe time + grace period, strictly. A node that never posted a status is
+        dated by its creation time and gets the startup grace period.
         """
         health = _heard(sight, remembered, now_ns)
         grace_ns = self.startup_grace_ns if sight.ready is None else self.grace_ns
@@ -89,7 +89,7 @@ def _heard(sight: NodeSight, remembered: NodeHealth | None, now_ns: int) -> Node
     elif sight.heartbeat_ns not in (None, remembered.heartbeat_ns):
         health = replace(remembered, heartbeat_ns=sight.heartbeat_ns, probe_ns=now_ns)
     else:
-        health = replace(remembered, heartbeat_ns=sight.heartbeat_ns)  # a status that is gone is no news
+        health = replace(remembered, heartbeat_ns=sight.heartbeat_ns)  # a removed status is not a heartbeat
     renewed_ns, known_ns = sight.lease_renewed_ns, health.lease_renewed_ns
     if renewed_ns is not None and (known_ns is None or known_ns < renewed_ns):
         health = replace(health, lease_renewed_ns=renewed_ns, probe_ns=now_ns)

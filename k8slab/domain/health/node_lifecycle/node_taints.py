@@ -1,4 +1,4 @@
-"""Which taints the node lifecycle controller keeps on a node, from its conditions. Pure."""
+"""Taints that the node lifecycle controller derives from a node's conditions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ UNREACHABLE: Final = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
 EXCLUDE_DISRUPTION: Final = "node.kubernetes.io/exclude-disruption"
 
-# Condition type -> status -> the key of the taint that stands for it.
+# Condition type -> status -> taint key.
 CONDITION_TAINTS: Final[Mapping[str, Mapping[str, str]]] = {
     "Ready": {"False": NOT_READY, "Unknown": UNREACHABLE},
     "MemoryPressure": {"True": "node.kubernetes.io/memory-pressure"},
@@ -26,7 +26,7 @@ _MANAGED: Final = {key for keys in CONDITION_TAINTS.values() for key in keys.val
 def no_schedule_taints(
     conditions: Mapping[str, str], taints: Iterable[Taint], *, unschedulable: bool = False
 ) -> list[Taint]:
-    """The node's taints once its conditions are told by NoSchedule taints; all others stay as they are.
+    """Return `taints` with the managed NoSchedule taints set to match `conditions`.
 
     >>> no_schedule_taints({"Ready": "Unknown"}, [])
     [Taint(key='node.kubernetes.io/unreachable', value='', effect='NoSchedule')]
@@ -38,10 +38,10 @@ def no_schedule_taints(
 
 
 def no_execute_taints(ready: str, taints: Iterable[Taint]) -> list[Taint]:
-    """The node's taints once its readiness is told by one NoExecute taint, or none where it is ready.
+    """Return `taints` with the NoExecute taint that matches `ready`; a ready node has none.
 
-    Taking it away, or one for the other, is immediate; giving a node its first one waits
-    for the zone's queue (eviction_queue).
+    The controller removes or swaps this taint immediately. It adds the first one through the zone's rate-limited
+    queue (see `eviction_queue`).
     """
     wanted = CONDITION_TAINTS["Ready"].get(ready)
     kept = [taint for taint in taints if not (taint.effect == "NoExecute" and taint.key in (NOT_READY, UNREACHABLE))]
@@ -49,5 +49,5 @@ def no_execute_taints(ready: str, taints: Iterable[Taint]) -> list[Taint]:
 
 
 def excluded_from_disruption(labels: Mapping[str, str]) -> bool:
-    """Whether a node is left out when its zone's state is computed: by the label's presence, whatever its value."""
+    """Return whether a node is excluded from its zone's state. The label's value is ignored."""
     return EXCLUDE_DISRUPTION in labels

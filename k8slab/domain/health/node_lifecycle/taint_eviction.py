@@ -1,6 +1,6 @@
-"""Eviction by NoExecute taints: which pod goes when. Pure.
+"""Rules for when NoExecute taints evict a pod.
 
-After pkg/controller/tainteviction.
+Based on pkg/controller/tainteviction.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ DEFAULT_TOLERATION_SECONDS: Final = 300
 
 @dataclass(frozen=True)
 class TimedToleration:
-    """A toleration, and how long it lasts once the taint is there; None is for ever."""
+    """A toleration and its tolerationSeconds; None means forever."""
 
     toleration: Toleration
     toleration_seconds: int | None = None
@@ -26,21 +26,21 @@ class TimedToleration:
 
 @dataclass(frozen=True)
 class EvictionTimer:
-    """A pod that is to go, and since when that is known."""
+    """A scheduled eviction: when it was scheduled, and when it is due."""
 
     created_ns: int
     fires_ns: int
 
 
 def default_tolerations(*, daemon_set: bool = False) -> tuple[TimedToleration, TimedToleration]:
-    """What admission gives a pod that doesn't speak of dead nodes: 300 s of patience, a DaemonSet's pod endless."""
+    """Return the default not-ready and unreachable tolerations: 300 s, or forever for DaemonSets."""
     seconds = None if daemon_set else DEFAULT_TOLERATION_SECONDS
     kinds = [Toleration(key, "Exists", "", "NoExecute") for key in (NOT_READY, UNREACHABLE)]
     return TimedToleration(kinds[0], seconds), TimedToleration(kinds[1], seconds)
 
 
 def admitted_tolerations(tolerations: Tolerations, *, daemon_set: bool = False) -> list[TimedToleration]:
-    """A pod's tolerations as admission leaves them: its own, and the default ones of dead nodes where it has none.
+    """Return a pod's tolerations after admission, which adds any missing default tolerations.
 
     >>> [timed.toleration_seconds for timed in admitted_tolerations((Toleration(NOT_READY, "Exists", seconds=5),))]
     [5, 300]
@@ -55,7 +55,7 @@ def admitted_tolerations(tolerations: Tolerations, *, daemon_set: bool = False) 
 
 
 def min_toleration_seconds(seconds: Iterable[int | None]) -> int | None:
-    """The least of the tolerations used; None if all last for ever, 0 if there is none or one is negative.
+    """Return the shortest toleration time: None if all are unlimited, 0 if empty or negative.
 
     >>> min_toleration_seconds([None, 30, 60]), min_toleration_seconds([None]), min_toleration_seconds([])
     (30, None, 0)
@@ -68,7 +68,7 @@ def min_toleration_seconds(seconds: Iterable[int | None]) -> int | None:
 
 
 def used_tolerations(taints: Iterable[Taint], tolerations: Sequence[TimedToleration]) -> list[TimedToleration] | None:
-    """For each taint the first toleration that covers it; None if one is left bare."""
+    """Return the first matching toleration for each taint, or None if a taint is not tolerated."""
     used = []
     for taint in taints:
         found = next((timed for timed in tolerations if timed.toleration.tolerates(taint)), None)
@@ -81,13 +81,13 @@ def used_tolerations(taints: Iterable[Taint], tolerations: Sequence[TimedTolerat
 def eviction_timer(
     taints: Sequence[Taint], tolerations: Sequence[TimedToleration], running: EvictionTimer | None, now_ns: int
 ) -> EvictionTimer | None:
-    """The pod's timer after its node's NoExecute taints or its own tolerations were seen to change.
+    """Return a pod's timer after its tolerations or its node's NoExecute taints have changed.
 
-    running : the timer it had; None is no timer
+    `running` is the pod's current timer, or None.
 
-    No taint, or all tolerated for ever: none. A taint that nothing tolerates: it fires now.
-    Else a timer that runs is left as it is, though tolerations grew or shrank since it was made;
-    a new one lasts the least tolerationSeconds of those used.
+    There is no timer if there are no taints or all are tolerated forever. If a taint is not tolerated, the timer
+    fires now. Otherwise a running timer is kept, even if the toleration times have changed since it was created,
+    and a new timer lasts for the shortest tolerationSeconds among the matching tolerations.
     """
     if not taints:
         return None

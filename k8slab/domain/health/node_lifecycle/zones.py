@@ -1,6 +1,6 @@
-"""Disruption modes: how fast nodes of a zone may be tainted when many of them fall silent. Pure.
+"""Zone disruption states, which limit how fast nodes are tainted when many become unhealthy.
 
-After the node lifecycle controller's ComputeZoneState, handleDisruption and setLimiterInZone.
+Based on the node lifecycle controller's ComputeZoneState, handleDisruption and setLimiterInZone.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ LARGE_CLUSTER_SIZE: Final = 50
 
 
 class ZoneState(Enum):
-    """How much of a zone answers."""
+    """Disruption state of a zone."""
 
     NORMAL = "Normal"
     PARTIAL = "PartialDisruption"
@@ -27,12 +27,12 @@ class ZoneState(Enum):
 
 
 class DisruptionStep(Enum):
-    """What a pass asks of the caller beyond the rates.
+    """Transition into or out of full disruption of all zones, which the caller must act on.
 
-    ENTERED : every zone fell silent, so it is we who are cut off: all NoExecute taints and
-              all that waits to be tainted go
-    LEFT    : the first zone is back: every node's probe time becomes now, so that nobody is
-              judged on the blind time
+    ENTERED : no zone has a ready node, so the controller assumes that it is partitioned itself. Remove all
+              NoExecute taints and empty the queues.
+    LEFT    : a zone has recovered. Reset every node's probe time to now, so that the partition does not count
+              against any node.
     """
 
     NONE = "none"
@@ -42,11 +42,13 @@ class DisruptionStep(Enum):
 
 @dataclass(frozen=True)
 class EvictionRates:
-    """Nodes a second that a zone's queue may taint; the field names are kube-controller-manager's flags.
+    """Rates at which a zone's nodes are tainted, in nodes per second.
 
-    normal    : --node-eviction-rate
-    secondary : --secondary-node-eviction-rate, in a partly disrupted zone of a large cluster
-    large_cluster_size : --large-cluster-size-threshold; a zone is large above it
+    The fields correspond to kube-controller-manager flags:
+
+    normal             : --node-eviction-rate
+    secondary          : --secondary-node-eviction-rate, for a large zone in partial disruption
+    large_cluster_size : --large-cluster-size-threshold; a zone with more nodes is large
     """
 
     normal: float = 0.1
@@ -54,7 +56,7 @@ class EvictionRates:
     large_cluster_size: int = LARGE_CLUSTER_SIZE
 
     def of_zone(self, state: ZoneState, nodes: int, *, all_zones_full: bool = False) -> float:
-        """The rate of a zone of so many nodes; 0 is never."""
+        """Return the rate for a zone with `nodes` nodes; 0 stops tainting."""
         if all_zones_full:
             return 0.0
         if state is ZoneState.PARTIAL:
@@ -64,9 +66,9 @@ class EvictionRates:
 
 @dataclass(frozen=True)
 class ZoneDisruption:
-    """What one pass over all zones finds.
+    """Result of one pass over all zones.
 
-    rates : zone -> its rate from now on; a zone that isn't there keeps the one it has
+    rates : zone -> new rate; a zone that is not listed keeps its rate
     """
 
     states: Mapping[str, ZoneState]
@@ -75,16 +77,16 @@ class ZoneDisruption:
 
 
 def zone_state(ready: int, not_ready: int, unhealthy_zone_threshold: float = UNHEALTHY_ZONE_THRESHOLD) -> ZoneState:
-    """The state of a zone with so many nodes, those excluded from disruption left out.
+    """Return a zone's state from its node counts, which omit nodes excluded from disruption.
 
-    No node ready and one or more not: full. More than two not ready, and their share at
-    the threshold or above: partial. Upstream divides in 32 bits, where 11 of 20 reaches 0.55.
+    Disruption is full if the zone has nodes and none is ready. It is partial if more than two are not ready and
+    their share is at least the threshold. Upstream divides in float32, where 11 / 20 reaches 0.55.
 
     >>> zone_state(9, 11).value, zone_state(46, 54).value, zone_state(0, 1).value
     ('PartialDisruption', 'Normal', 'FullDisruption')
     """
     if ready < 0 or not_ready < 0:
-        raise InputError(f"a zone of {ready} ready and {not_ready} not ready nodes; wanted 0 or more of each")
+        raise InputError(f"zone has {ready} ready and {not_ready} not-ready nodes; expected 0 or more of each")
     if ready == 0 and not_ready > 0:
         return ZoneState.FULL
     if not_ready > 2 and np.float32(not_ready) / np.float32(ready + not_ready) >= np.float32(unhealthy_zone_threshold):
@@ -98,13 +100,13 @@ def disrupt(
     rates: EvictionRates,
     unhealthy_zone_threshold: float = UNHEALTHY_ZONE_THRESHOLD,
 ) -> ZoneDisruption:
-    """One pass: each zone's state and rate, and whether the whole cluster fell silent or came back.
+    """Compute each zone's state and rate, and whether cluster-wide disruption began or ended.
 
-    counts : zone -> (ready, not ready); a zone that has none of either isn't looked at
-    before : the states of the last pass, empty at the first
+    counts : zone -> (ready, not ready); empty zones are skipped
+    before : the states from the previous pass; empty for the first pass
 
-    A rate is set when the zone's state changes, or when the whole cluster fell silent or
-    came back; a zone that only grows past the threshold keeps the one it has.
+    A rate is set only when the zone's state changes, or when cluster-wide disruption begins or ends. A zone that
+    merely grows past the size threshold keeps its rate.
     """
     states = {zone: zone_state(*count, unhealthy_zone_threshold) for zone, count in counts.items() if any(count)}
     all_full = bool(states) and all(state is ZoneState.FULL for state in states.values())
@@ -123,6 +125,6 @@ def disrupt(
 
 
 def zone_key(labels: Mapping[str, str]) -> str:
-    """What zone a node is in: its region and zone, "" without either."""
+    """Return a node's "region:zone" key, or "" if it has neither label."""
     region, zone = labels.get("topology.kubernetes.io/region", ""), labels.get("topology.kubernetes.io/zone", "")
     return f"{region}:{zone}" if region or zone else ""
