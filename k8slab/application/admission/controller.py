@@ -1,4 +1,4 @@
-"""Quotas, limit ranges and priority classes before the door: every pod that enters is asked for."""
+"""Admission controller, which applies quotas, limit ranges and priority classes to new and resized pods."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ from k8slab.errors import UnknownName
 Limits = tuple[tuple[str, int], ...]
 _COUNT: Final = "count/pods"
 _MILLI: Final = 1000
-# The quota controller counts everything anew so often, if nothing ends before (--resource-quota-sync-period).
+# The quota controller's resync period (--resource-quota-sync-period). A pod that ends triggers an earlier resync.
 RESYNC_NS: Final = 300 * SECOND_NS
 _ENDED: Final = {POD_PHASES.index(phase): phase.value.capitalize() for phase in (PodPhase.SUCCEEDED, PodPhase.FAILED)}
 
 
 @dataclass(frozen=True)
 class NamespaceRules:
-    """What a namespace asks of its pods."""
+    """The quotas and limit ranges of a namespace."""
 
     namespace: str
     quotas: tuple[ResourceQuota, ...] = ()
@@ -46,8 +46,13 @@ class NamespaceRules:
 
 @dataclass(frozen=True, eq=False)
 class Verdict:
-    """What came of pods that ask to enter. admitted : how many, the first ones; request : int64[R], with defaults;
-    detail : what is used of a quota that they would exceed"""
+    """The result of admitting a batch of identical pods.
+
+    admitted : number of pods admitted, counted from the first
+    request  : int64[R], the request with defaults applied
+    message  : the reason for a rejection
+    detail   : the usage of the quota that would be exceeded
+    """
 
     admitted: int
     request: Ints
@@ -56,24 +61,23 @@ class Verdict:
 
 
 class Admission:
-    """Charges quotas when pods enter, and takes the charge back when they end; count/pods when they are removed.
+    """Charges quotas when pods are created and releases them when pods finish; count/pods on removal.
 
-    Those that are told to go and don't end, as their node is lost, are charged as if they had ended once the quota
-    controller finds them past their grace.
+    A pod that is stuck terminating on an unreachable node is treated as finished once a resync finds it past its
+    grace period.
 
-    rules            : by namespace; pods of others enter unasked
-    priority_classes : name -> value, beside those of the system; a pod is of the class whose value it has
-    released         : called when room has come back in some quota
-    limits_of        : of a pod row that is there, what it may use; None where a pod's spec says it
-    grace_ns         : how long pods take to end once they are told to
+    rules            : per namespace; pods in other namespaces are always admitted
+    priority_classes : name -> value, in addition to the system classes; a pod's class is found from its priority
+    released         : called when quota has been freed
+    limits_of        : existing pod row -> its limits; by default they are read from the pod's spec
+    grace_ns         : termination grace period
 
-    Limits are (resource, amount) as in PodSpec. A pod is one container that requests what its row says; what it
-    requests 0 of it doesn't state. It is looked at when it is made, before it is there: one that is refused never
-    exists.
+    Limits are (resource, amount) pairs, as in `PodSpec`. A pod is modeled as one container with the requests of its
+    row, where 0 means unspecified. Admission precedes creation, so a rejected pod never exists.
     """
 
     name = "admission"
-    # Before pods arrive and workloads make theirs, after those that end have ended.
+    # After pods finish, and before pods arrive or workloads create them.
     rank: int = Rank.PODS + 5
 
     def __init__(
@@ -96,25 +100,25 @@ class Admission:
         self._charged: dict[int, tuple[str, AdmittedPod]] = {}
         self._known: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
         self._grace_seconds = -(-grace_ns // SECOND_NS)
-        # When pods that are leaving were to be gone, those told first first.
+        # Terminating pod row -> its deletion timestamp, earliest first.
         self._leaving: dict[int, int] = {}
         self._seen = state.version
-        # Whether room has come back that nobody was told of.
+        # Whether quota has been freed since `released` was last called.
         self._back = False
         # The state's version at its last compaction, and the deletion times of the pods terminating then.
         self._checkpoint: tuple[int, dict[int, int]] = 0, {}
 
     def quotas(self, namespace: str) -> tuple[ResourceQuota, ...]:
-        """The quotas of a namespace with what is used of them now; UnknownName for one without rules."""
+        """Return a namespace's quotas with their current usage. Raises UnknownName if it has no rules."""
         self._catch_up()
         if namespace not in self._quotas:
             raise UnknownName("namespace", namespace, self._quotas)
         return self._quotas[namespace]
 
-    # -- who asks ----------------------------------------------------------------------
+    # -- Admission requests ------------------------------------------------------------
 
     def ask(self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()) -> Verdict:
-        """How many of so many equal pods may enter. They are charged when they are `entered`, at once after this."""
+        """Check how many of `count` identical pods are admitted. Call `charge_pods` right after creating them."""
         if namespace not in self._rules:
             return Verdict(count, request)
         self._catch_up()
@@ -132,14 +136,16 @@ class Admission:
     def ask_again(
         self, pod_row: int, namespace: str, request: Ints, priority: int, limits: Limits = ()
     ) -> Verdict:
-        """Whether a pod may be what it says from now on. pod_row : -1 for one that isn't there yet; limits : () for
-        those that it has
+        """Check whether a pod may be updated to these values.
 
-        Limits are for those that come; quotas charge what a pod grows by.
+        pod_row : -1 for a pod that does not exist yet
+        limits  : () keeps the current limits
+
+        Limit ranges apply only to new pods. Quotas are checked against the increase.
         """
         self._catch_up()
         if pod_row >= 0 and self._state.pod_phase[pod_row] in _ENDED:
-            return Verdict(1, request)  # nobody is charged for what has ended
+            return Verdict(1, request)  # finished pods are not charged
         held = self._charged.get(pod_row)
         if namespace not in self._rules or held is None or held[0] != namespace:
             return self.ask(namespace, request, priority, 1, limits)
@@ -148,7 +154,7 @@ class Admission:
         return Verdict(int(answer.admitted), request, answer.message, answer.detail)
 
     def bounds(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
-        """int64[R] twice: the least and the most that limit ranges let pods that say this request instead."""
+        """Return the minimum and maximum, each int64[R], to which limit ranges let this request change."""
         least, most = np.zeros_like(request), np.full_like(request, 2**62)
         if namespace in self._rules:
             pod, _ = self._pod(namespace, request, priority)
@@ -160,7 +166,7 @@ class Admission:
         return least, most
 
     def entered(self, pod_rows: Ints) -> None:
-        """These pods were made after they were admitted: their quotas are charged."""
+        """Charge the quotas for pods that were admitted and have been created."""
         pods, phases = self._state.pod_columns(pod_rows), self._state.pod_phase[pod_rows].tolist()
         for place, row in enumerate(pod_rows.tolist()):
             namespace = pods.namespaces[place] or ""
@@ -169,7 +175,7 @@ class Admission:
                 self._hold(row, namespace, replace(pod, phase=_ENDED.get(phases[place], "")))
 
     def changed(self, pod_row: int) -> None:
-        """This pod, that was admitted again, is another now: it is charged for what it is."""
+        """Replace a pod's charge after an admitted update."""
         held = self._charged.pop(pod_row, None)
         one = np.array([pod_row], dtype=np.int64)
         if held is None:
@@ -184,7 +190,7 @@ class Admission:
         self._hold(pod_row, held[0], self._resized(held[1], pods.requests[0], int(pods.priority[0]), limits))
 
     def adopt(self) -> None:
-        """Charge anew what is there, and nothing else: whoever did so before is gone, or there was nobody."""
+        """Recompute all charges from the existing pods, at startup or when taking over from another member."""
         state = self._state
         self._charged.clear()
         self._quotas = {one.namespace: one.quotas for one in self._rules.values()}
@@ -221,8 +227,10 @@ class Admission:
             self.adopt()
 
     def screen(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods, that have rows and aren't there yet, may enter; they are charged, one after
-        another. Those that may not are told of as the event FailedCreate. Defaults are for `fill` to write."""
+        """Admit and charge, in order, pods that have rows but have not arrived. Return bool[n]: admitted.
+
+        Each rejection emits a FailedCreate event. Call `apply_defaults` afterward to write the defaults.
+        """
         pods = self._state.pod_columns(pod_rows)
         entered = np.ones(len(pod_rows), dtype=np.bool_)
         for place, row in enumerate(pod_rows.tolist()):
@@ -238,7 +246,7 @@ class Admission:
         return entered
 
     def fill(self, pod_rows: Ints) -> None:
-        """Write the defaults of limit ranges into pods that have just come."""
+        """Write the limit range defaults into pods that have just arrived."""
         for row in pod_rows.tolist():
             found = self._charged.get(row)
             if found is not None:
@@ -247,13 +255,13 @@ class Admission:
                     self._state.update_pod(row, request=request)
 
     def refused(self, message: str, now_ns: int, pod_row: int = -1, who: str = "") -> None:
-        """Tell of a pod that may not enter."""
+        """Emit a FailedCreate event for a rejected pod."""
         self._sink.emit(
             "events", time_ns=now_ns, controller=self.name, event="FailedCreate", pod_row=pod_row, node_row=-1,
             detail=f"{who}: {message}" if who else message,
         )  # fmt: skip
 
-    # -- the loop: room that comes back ----------------------------------------------------
+    # -- Control loop: releasing quota -----------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._state.version != self._seen or self._back:
@@ -269,7 +277,7 @@ class Admission:
         self._back = False
 
     def _resync_ns(self) -> int:
-        """When the quota controller comes by next and finds a pod past its grace."""
+        """Return the time of the first resync that will find a pod past its grace period."""
         counts_until_ns = next(iter(self._leaving.values())) + self._grace_seconds * SECOND_NS
         return (counts_until_ns // RESYNC_NS + 1) * RESYNC_NS
 
@@ -280,7 +288,7 @@ class Admission:
                 self._leaving[row] = change.time_ns + self._grace_seconds * SECOND_NS
 
     def _give_up(self, now_ns: int) -> None:
-        """Charge only the number of pods that are past their grace."""
+        """Release everything except count/pods for pods that are past their grace period."""
         for row, deleted_ns in list(self._leaving.items()):
             namespace, pod = self._charged[row]
             late = replace(pod, deleted_ns=deleted_ns, deletion_grace_seconds=self._grace_seconds)
@@ -292,7 +300,7 @@ class Admission:
             self._hold(row, namespace, late)
 
     def _catch_up(self) -> None:
-        """Take back what pods used that ended or are gone."""
+        """Read the journal, and release the quota of finished and removed pods."""
         for change in self._state.changes(self._seen):
             if change.verb == "LEAVING":
                 self._note_leaving(change)
@@ -309,14 +317,14 @@ class Admission:
         self._seen = self._state.version
 
     def _hold(self, row: int, namespace: str, pod: AdmittedPod) -> None:
-        """Charge a pod, and remember for what; of one that has ended some quotas count that it is there."""
+        """Charge a pod and record the charge. A finished pod matters only to quotas with count/pods."""
         if not pod.phase or any(_COUNT in quota.hard for quota in self._quotas[namespace]):
             self._charged[row] = (namespace, pod)
             self._charge(namespace, pod)
 
     def _charge(self, namespace: str, pod: AdmittedPod, *, back: bool = False) -> None:
-        """Charge the quotas that match a pod, whatever their limits, or take that back."""
-        # It is said to be deleted only once its grace is over.
+        """Add a pod's usage to the matching quotas without checking their limits, or release it."""
+        # `deleted_ns` is set only after the grace period has ended, so any late time will do.
         usage = pod_usage(pod, NEVER)
         kept = []
         for quota in self._quotas[namespace]:
@@ -327,14 +335,14 @@ class Admission:
             kept.append(quota)
         self._quotas[namespace] = tuple(kept)
 
-    # -- a row as admission sees it ----------------------------------------------------------
+    # -- Conversion between rows and admission objects ---------------------------------------
 
     def _limits_said(self, row: int) -> Limits:
         spec = self._state.pod_columns(np.array([row], dtype=np.int64)).specs[0]
         return () if spec is None else spec.limits
 
     def _pod(self, namespace: str, request: Ints, priority: int, limits: Limits = ()) -> tuple[AdmittedPod, str]:
-        """The pod with its defaults, and what is wrong with it."""
+        """Return the pod with defaults applied, and its limit range violations as one message."""
         key = (namespace, priority, np.asarray(request).tobytes(), limits)
         if key not in self._known:
             filled, wrong = admit_pod(self._stated(request, priority, limits), self._rules[namespace].limits, "Create")
@@ -342,21 +350,21 @@ class Admission:
         return self._known[key]
 
     def _stated(self, request: Ints, priority: int, limits: Limits = ()) -> AdmittedPod:
-        """The pod as its row says, without anybody's defaults."""
+        """Return the pod as specified, without defaults."""
         asked = zip(self._state.schema.names, np.asarray(request).tolist(), strict=True)
         requests = _amounts((name, value) for name, value in asked if value and name != PODS)
         container = ContainerResources("main", requests, _amounts(limits))
         return AdmittedPod((container,), priority_class=self._class_of.get(priority, ""))
 
     def _resized(self, pod: AdmittedPod, request: Ints, priority: int, limits: Limits = ()) -> AdmittedPod:
-        """The pod with another request; limits that it was given stay unless it says others."""
+        """Return the pod with a new request. Existing limits are kept unless `limits` overrides them."""
         new = self._stated(request, priority, limits)
         kept = {**pod.containers[0].limits, **new.containers[0].limits}
         container = replace(new.containers[0], limits=kept)
         return replace(pod, containers=(container,), priority_class=new.priority_class)
 
     def _request(self, pod: AdmittedPod) -> Ints:
-        """int64[R]"""
+        """Return the pod's requests as int64[R]."""
         amounts = pod_requests(pod)
         values = [
             1 if name == PODS else amounts.get(name, 0) * (_MILLI if unit_of(name) == "milli" else 1)

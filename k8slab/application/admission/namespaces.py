@@ -1,4 +1,4 @@
-"""What namespaces ask of their pods, as data: quotas and limit ranges."""
+"""User-facing specifications of namespaces, quotas and limit ranges."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.units import Quantity, parse_quantity
 from k8slab.validation import check_integer
 
-# What a quota may name: of pods, these; those that pods may request beside them; and what isn't theirs.
+# Valid quota resource names: the fixed ones in _NAMES, and the patterns in _OTHERS.
 _STANDARD: Final = ("cpu", "memory", "ephemeral-storage")
 _NAMES: Final = (
     "pods", *_STANDARD, *(f"{part}.{name}" for part in ("requests", "limits") for name in _STANDARD),
@@ -31,7 +31,21 @@ _OTHERS: Final = re.compile(r"count/.+|.*\.storageclass\..+|((requests|limits)\.
 
 @dataclass(frozen=True, kw_only=True)
 class Quota:
-    """A ResourceQuota. hard : {"requests.cpu": "10", "pods": 50}; scopes : such as ("BestEffort",)"""
+    """A ResourceQuota, which limits the total resource usage of a namespace.
+
+    All parameters are keyword-only.
+
+    Parameters
+    ----------
+    name : str, default "quota"
+        Name of the quota, unique within its namespace.
+    hard : mapping of str to quantity
+        Hard limit per resource, such as ``{"requests.cpu": "10", "pods": 50}``.
+    scopes : sequence of str, default ()
+        Count only pods that match all these scopes, such as ``("BestEffort",)``.
+    priority_classes : sequence of str, default ()
+        If not empty, count only pods of these priority classes.
+    """
 
     name: str = "quota"
     hard: Mapping[str, Quantity]
@@ -42,14 +56,25 @@ class Quota:
         check_kinds(self, f"quota {self.name!r}", hard={"requests.cpu": "10", "pods": 50})
 
     def rule(self) -> ResourceQuota:
-        """As the rules want it. Raises InputError."""
+        """Validate the quota and convert it to the form that admission uses.
+
+        Returns
+        -------
+        ResourceQuota
+            The quota with exact amounts and zero usage.
+
+        Raises
+        ------
+        InputError
+            If a quantity is invalid or negative, or a resource or scope is unknown.
+        """
         where = f"quota {self.name!r}"
         hard = _amounts(self.hard, where)
         for name in hard:
             if name not in _NAMES and not _OTHERS.fullmatch(name):
-                raise UnknownName("resource of a quota", name, _NAMES, f"In {where}.")
-        scopes = [ScopeSelector(scope) for scope in listed(self.scopes, f"{where}: scopes", "their names")]
-        classes = listed(self.priority_classes, f"{where}: priority_classes", "their names", str)
+                raise UnknownName("quota resource", name, _NAMES, f"In {where}.")
+        scopes = [ScopeSelector(scope) for scope in listed(self.scopes, f"{where}: scopes", "scope names")]
+        classes = listed(self.priority_classes, f"{where}: priority_classes", "class names", str)
         if classes:
             scopes.append(ScopeSelector("PriorityClass", "In", classes))
         used: dict[str, Amount] = dict.fromkeys(hard, 0)
@@ -58,10 +83,26 @@ class Quota:
 
 @dataclass(frozen=True, kw_only=True)
 class LimitRange:
-    """One item of a LimitRange: bounds and defaults of containers or pods; amounts such as {"cpu": "100m"}.
+    """One item of a LimitRange: bounds and defaults for the resources of containers or pods.
 
-    As the API does when a LimitRange is made, one of containers takes what it doesn't say from what it does:
-    `default` limits from `max`, and `default_request` from `default`, then from `min`.
+    All parameters are keyword-only. Amounts are mappings such as ``{"cpu": "100m"}``, and are empty by default.
+    As in the Kubernetes API, a Container item derives missing defaults: `default` from `max`, and `default_request`
+    from `default` and then from `min`.
+
+    Parameters
+    ----------
+    type : {"Container", "Pod", "PersistentVolumeClaim"}, default "Container"
+        The kind of object to which the item applies.
+    min : mapping of str to quantity, optional
+        Minimum request and limit.
+    max : mapping of str to quantity, optional
+        Maximum request and limit.
+    max_limit_request_ratio : mapping of str to quantity, optional
+        Maximum ratio of limit to request; at least 1.
+    default : mapping of str to quantity, optional
+        Limits for containers that specify none. Only for type "Container".
+    default_request : mapping of str to quantity, optional
+        Requests for containers that specify none. Only for type "Container".
     """
 
     type: str = "Container"
@@ -75,7 +116,18 @@ class LimitRange:
         check_kinds(self, "limit range")
 
     def rule(self) -> LimitRangeItem:
-        """As the rules want it. Raises InputError."""
+        """Validate the item and convert it to the form that admission uses.
+
+        Returns
+        -------
+        LimitRangeItem
+            The item with exact amounts and derived defaults.
+
+        Raises
+        ------
+        InputError
+            If a quantity, resource or type is invalid, or the bounds and defaults contradict each other.
+        """
         parts = {
             key: _amounts(getattr(self, key), f"limit range, {key}")
             for key in ("min", "max", "max_limit_request_ratio", "default", "default_request")
@@ -88,13 +140,30 @@ class LimitRange:
             parts["default"] = {**parts["max"], **parts["default"]}
             parts["default_request"] = {**parts["min"], **parts["default"], **parts["default_request"]}
         elif self.type in LIMIT_TYPES and (parts["default"] or parts["default_request"]):
-            raise InputError(f"limit range: defaults of type {self.type!r}; only containers have some")
+            raise InputError(f"limit range: type {self.type!r} cannot have defaults; use type 'Container'")
         return LimitRangeItem(self.type, **parts)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Namespace:
-    """A namespace with its quotas and limit ranges; pods of namespaces that nobody names enter unasked."""
+    """A namespace with its quotas and limit ranges.
+
+    Pods in namespaces that are not declared are always admitted. All parameters are keyword-only.
+
+    Parameters
+    ----------
+    name : str, default "default"
+        Name of the namespace.
+    quotas : sequence of Quota, default ()
+        Its resource quotas, which must have unique names.
+    limits : sequence of LimitRange, default ()
+        Its limit range items.
+
+    Raises
+    ------
+    InputError
+        If a quota or limit range is invalid.
+    """
 
     name: str = "default"
     quotas: Sequence[Quota] = ()
@@ -105,14 +174,25 @@ class Namespace:
         self.rules()
 
     def rules(self) -> NamespaceRules:
-        """As admission wants them. Raises InputError that names the namespace."""
+        """Validate the namespace and convert it to the form that admission uses.
+
+        Returns
+        -------
+        NamespaceRules
+            The converted quotas and limit ranges.
+
+        Raises
+        ------
+        InputError
+            If a quota or limit range is invalid. The message names the namespace.
+        """
         try:
             listed(self.quotas, "quotas", "Quotas", Quota)
             listed(self.limits, "limits", "LimitRanges", LimitRange)
             names = [quota.name for quota in self.quotas]
             for name in names:
                 if names.count(name) > 1:
-                    raise InputError(f"two quotas are named {name!r}; wanted a name of its own for each")
+                    raise InputError(f"two quotas are named {name!r}; expected unique names")
             quotas = tuple(quota.rule() for quota in self.quotas)
             return NamespaceRules(self.name, quotas, tuple(one.rule() for one in self.limits))
         except InputError as error:
@@ -120,15 +200,17 @@ class Namespace:
 
 
 def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int]) -> list[NamespaceRules]:
-    """The rules of all of them. Raises InputError for two of a name, and for a priority class that is no int32
-    or that isn't there."""
+    """Return the rules of all namespaces.
+
+    Raises InputError if two namespaces have the same name, or a priority class is unknown or outside int32.
+    """
     namespaces = listed(namespaces, "namespaces", "Namespaces", Namespace)
     if not isinstance(priority_classes, Mapping):
-        raise InputError(f"priority_classes: {priority_classes!r}; wanted names and their values")
+        raise InputError(f"priority_classes: {priority_classes!r}; expected a mapping of names to values")
     names = [one.name for one in namespaces]
     for name in names:
         if names.count(name) > 1:
-            raise InputError(f"two namespaces are named {name!r}; wanted one, with all its quotas")
+            raise InputError(f"two namespaces are named {name!r}; merge them into one")
     for name, value in priority_classes.items():
         check_integer(value, f"priority class {name!r}: value", -(2**31), 2**31 - 1)
     known = {**SYSTEM_CLASSES, **priority_classes}
@@ -142,7 +224,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
 
 
 def _check_order(parts: Mapping[str, Mapping[str, Amount]]) -> None:
-    """Raises InputError for bounds that the API refuses, as no container could meet them."""
+    """Raise InputError for bounds that no container could meet, which the Kubernetes API also rejects."""
     for name in dict.fromkeys(name for amounts in parts.values() for name in amounts):
         bounds = [(key, parts[key][name]) for key in ("min", "default_request", "default", "max") if name in parts[key]]
         for (low, least), (high, most) in pairwise(bounds):
@@ -150,7 +232,7 @@ def _check_order(parts: Mapping[str, Mapping[str, Amount]]) -> None:
                 raise InputError(f"limit range: {low} {name} {written(least)} is above {high} {written(most)}")
     for name, ratio in parts["max_limit_request_ratio"].items():
         if ratio < 1:
-            raise InputError(f"limit range: max_limit_request_ratio of {name} is {written(ratio)}; wanted 1 or more")
+            raise InputError(f"limit range: max_limit_request_ratio of {name} is {written(ratio)}; expected 1 or more")
 
 
 def _amounts(given: Mapping[str, Quantity], where: str) -> dict[str, Amount]:

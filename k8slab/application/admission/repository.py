@@ -1,4 +1,4 @@
-"""A door before a pod repository: what would be saved there for the first time is admitted first."""
+"""Pod repository wrapper that applies admission control before saving."""
 
 from __future__ import annotations
 
@@ -17,15 +17,14 @@ from k8slab.units import bytes_to_mib, milli_to_cores
 
 
 class AdmittedPods:
-    """The repository of pods that it stands before, and on top the rules of their namespaces. Implements
-    PodRepositoryPort.
+    """A `PodRepositoryPort` that enforces namespace quotas and limit ranges on another repository.
 
-    pods  : keeps them, in the columns of `state`
-    clock : when a refusal is told of
+    pods  : the wrapped repository, which stores pods in `state`
+    clock : timestamps rejection events
 
-    A pod that is saved for the first time is admitted, as is one that is saved with another request or in another
-    namespace; save_pod raises AdmissionRefused, and keeps nothing, where quotas or limits forbid it. Defaults of
-    limit ranges are filled in where a pod requests 0 of a resource.
+    Admission runs when a pod is first saved, and when its requests, limits, priority or namespace change. If a quota
+    or limit range rejects the pod, `save_pod` raises AdmissionRefused and stores nothing. Limit range defaults replace
+    requests of 0.
     """
 
     def __init__(self, pods: PodRepositoryPort, state: ClusterStatePort, clock: ClockPort) -> None:
@@ -35,9 +34,9 @@ class AdmittedPods:
         self.admission: Admission | None = None
 
     def filled(self, pod: Pod) -> Pod:
-        """The pod as it would enter, with defaults; the same object if nothing is to be filled in.
+        """Return the pod as it would be admitted, with defaults; the same object if none apply.
 
-        Raises AdmissionRefused for one that may not enter now, InputError for a request that is no amount.
+        Raises AdmissionRefused if the pod is rejected, and InputError if a request is not a valid amount.
         """
         if self.admission is None:
             return pod
@@ -48,13 +47,13 @@ class AdmittedPods:
                 return pod
             verdict = self.admission.ask_again(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
             if not verdict.admitted:
-                why = f"pod {pod.pod_id!r} may not enter namespace {pod.namespace!r}: {verdict.message}"
+                why = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {verdict.message}"
                 self.admission.refused(verdict.message, self._clock.now(), who=pod.pod_id)
                 raise AdmissionRefused(why + (f" ({verdict.detail})" if verdict.detail else ""))
             return self._with(pod, request, verdict.request)
 
     def save_pod(self, pod: Pod) -> None:
-        """Keep this pod, if its namespace admits it."""
+        """Store the pod if its namespace admits it."""
         with self.state.lock:
             if self.admission is None:
                 self._pods.save_pod(pod)
@@ -70,30 +69,30 @@ class AdmittedPods:
                 self.admission.changed(row)
 
     def get_pod(self, pod_id: str) -> Pod | None:
-        """A fresh value of the pod, None if there is none."""
+        """Return a copy of the pod, or None if it does not exist."""
         return self._pods.get_pod(pod_id)
 
     def list_pods(self, namespace: str | None = None) -> list[Pod]:
-        """Fresh values of all pods, or of a namespace's, in the order first saved."""
+        """Return copies of all pods, or of those in a namespace, in the order first saved."""
         return self._pods.list_pods(namespace)
 
     def delete_pod(self, pod_id: str) -> bool:
-        """Forget the pod; False if there is none."""
+        """Delete the pod. Return False if it does not exist."""
         return self._pods.delete_pod(pod_id)
 
     def update_pod_phase(self, pod_id: str, phase: PodPhase) -> None:
-        """Set the phase alone. A pod that isn't there stays so."""
+        """Set only the pod's phase. Does nothing if the pod does not exist."""
         self._pods.update_pod_phase(pod_id, phase)
 
     def _is_as_before(self, row: int, pod: Pod, request: Ints) -> bool:
-        """Whether this pod is there, and nothing that its namespace asks about is new."""
+        """Return whether the pod exists and no field relevant to admission has changed."""
         if row < 0 or (self.state.pod_request[row] != request).any() or self.limits_of(row) != spec_of(pod).limits:
             return False
         columns = self.state.pod_columns(np.array([row], dtype=np.int64))
         return (columns.namespaces[0] or "", int(columns.priority[0])) == (pod.namespace, pod.priority)
 
     def limits_of(self, row: int) -> Limits:
-        """What a pod that is there may use."""
+        """Return the resource limits of an existing pod."""
         pod = self._pods.get_pod(self.state.pod_name(row))
         return () if pod is None else spec_of(pod).limits
 

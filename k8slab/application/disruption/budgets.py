@@ -1,4 +1,4 @@
-"""PodDisruptionBudgets over columns: whose pods they are, what they allow, and what an eviction is answered."""
+"""PodDisruptionBudgets over the state columns: membership, status and eviction decisions."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ _budget_pod: Final = lru_cache(BudgetPod)
 
 @dataclass(frozen=True)
 class Budget:
-    """A budget and whose pods it protects: those of a namespace that its selector matches, or a workload's.
+    """A budget and the pods that it protects: those of a workload, or those that match a selector.
 
-    selector : None matches nothing, () all of the namespace
-    workload : the workload's name; then the selector isn't asked
+    selector : matches pods in `namespace`; None matches no pods, and () matches all
+    workload : a workload's name; if set, the selector is ignored
     """
 
     name: str
@@ -53,7 +53,7 @@ class Budget:
 
 
 class _Counted(NamedTuple):
-    """A status, which holds at these instants and scales while nothing is done to the budget's pods."""
+    """A cached status, valid during `valid_ns` while the budget's pods and their owners' scales are unchanged."""
 
     status: BudgetStatus
     instants: range
@@ -62,16 +62,15 @@ class _Counted(NamedTuple):
 
 
 class DisruptionBudgets:
-    """All budgets of a cluster, and what they remember of evictions.
+    """All budgets of a cluster, with the evictions that they have admitted.
 
-    scales : the controllers' scales, of which percentages are taken
+    scales : source of the controllers' replica counts, on which percentages are based
 
-    A pod's labels are looked at once, when the pod is first asked for. A status is that of
-    the instant it is asked for: the disruption controller of a cluster counts the same a
-    little later.
+    A pod's labels are matched once, at the first query after it is added. A status is always current, whereas the
+    Kubernetes disruption controller reaches the same result after a short delay.
     """
 
-    # Where several decide: what there is of it beside the state.
+    # Attributes that Raft snapshots include.
     MEMORY: Final = (
         "_counted", "_disrupted", "_is_protected", "_known", "_members", "_owners", "_protected_by", "_seen",
         "_some_bare", "budgets",
@@ -89,19 +88,19 @@ class DisruptionBudgets:
         self._is_protected: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
         self._some_bare = False
         self._known = 0
-        # By budget, as of this version of the state.
+        # Cached status per budget, as of state version `_seen`.
         self._counted: dict[int, _Counted] = {}
         self._seen = state.version
         self._disrupted: list[dict[str, int]] = [{} for _ in self.budgets]
         names = [budget.name for budget in self.budgets]
         for name in names:
             if names.count(name) > 1:
-                raise InputError(f"two disruption budgets are named {name!r}; wanted a name of its own for each")
+                raise InputError(f"two disruption budgets are named {name!r}; expected unique names")
 
     def add(self, budget: Budget) -> None:
-        """One budget more, for pods that are there as well. Raises InputError for one whose name is taken."""
+        """Add a budget, which also covers existing pods. Raises InputError if its name is taken."""
         if any(budget.name == other.name for other in self.budgets):
-            raise InputError(f"two disruption budgets are named {budget.name!r}; wanted a name of its own for each")
+            raise InputError(f"two disruption budgets are named {budget.name!r}; expected unique names")
         self._owners.append(self._owner(budget))
         self.budgets = (*self.budgets, budget)
         self._disrupted.append({})
@@ -125,33 +124,33 @@ class DisruptionBudgets:
         self._known = 0
 
     def count_by(self, scales: ScalePort) -> None:
-        """There are controllers now: budgets may be for a workload, and percentages are of these scales."""
+        """Set the source of replica counts, needed for workload budgets and percentages."""
         self._scales = scales
 
     def members(self, number: int) -> Ints:
-        """int64[]: rows of the pods that a budget protects, which are there and haven't ended."""
+        """Return the rows of a budget's pods that exist and have not finished."""
         self._look_at_new_pods()
         rows, state = self._members[number], self._state
         ended = _HAS_ENDED.take(state.pod_phase[rows])
-        # Those that ended or went don't come back; others may have a row before they are there.
+        # Drop finished and removed pods permanently. Keep pods that have a row but have not arrived yet.
         gone = ended | (~state.pod_alive[rows] & (state.pod_last_node[rows] >= 0))
         if np.count_nonzero(gone):
             rows = self._members[number] = rows[~gone]
         return np.asarray(rows[state.pod_alive[rows]])
 
     def protects(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: pods that some budget protects, or will once they are there."""
+        """Return bool[n]: whether a budget covers each pod, including pods yet to arrive."""
         self._look_at_new_pods()
         return self._is_protected[pod_rows] if self.budgets else np.zeros(len(pod_rows), dtype=np.bool_)
 
     @property
     def protect_bare_pods(self) -> bool:
-        """Whether a pod of no workload has a budget, or will once it is there."""
+        """Whether a budget covers any pod without a workload, including future arrivals."""
         self._look_at_new_pods()
         return self._some_bare
 
     def among(self, pod_rows: Ints) -> dict[int, list[int]]:
-        """The budgets that protect some of these pods, ascending, and which: as places in `pod_rows`."""
+        """Map each budget number, ascending, to the indices in `pod_rows` of the pods that it covers."""
         found: dict[int, list[int]] = {}
         (places,) = self.protects(pod_rows).nonzero()
         if not len(places):
@@ -162,7 +161,7 @@ class DisruptionBudgets:
         return dict(sorted(found.items()))
 
     def holds_for_good(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
-        """bool[n]: pods that aren't evicted however long one asks: their budget blocks wholly, or they have several."""
+        """Return bool[n]: pods that have several budgets, or one that blocks all evictions."""
         self._look_at_new_pods()
         if not self._protected_by:
             return np.zeros(len(pod_rows), dtype=np.bool_)
@@ -177,7 +176,7 @@ class DisruptionBudgets:
         return specs[0].blocks_wholly and (is_ready or specs[0].unhealthy_pod_eviction_policy != "AlwaysAllow")
 
     def status(self, number: int, now_ns: int) -> BudgetStatus:
-        """What a budget allows now."""
+        """Return a budget's current status."""
         if self._seen != self._state.version:
             self._forget_touched()
         known = None if self._disrupted[number] else self._counted.get(number)
@@ -186,7 +185,7 @@ class DisruptionBudgets:
         return known.status
 
     def _forget_touched(self) -> None:
-        """Budgets are counted anew once something was done to a pod of theirs."""
+        """Drop the cached status of each budget whose pods have changed."""
         if self._counted:
             rows = self._state.touched(self._seen)
             for number in self.among(rows[rows >= 0]):
@@ -201,7 +200,7 @@ class DisruptionBudgets:
         leaving = state.pod_leaving[rows] != 0
         controllers, scales = self._controllers(rows)
         disrupted = self._disrupted[number]
-        # By their names only those are known whose eviction is remembered: mostly none, and thousands are alike.
+        # Names are needed only to look up recorded evictions. Without any, thousands of pods share cached values.
         names = map(str, rows.tolist()) if disrupted else repeat("")
         pods = list(map(_budget_pod, names, controllers, ready.tolist(), leaving.tolist()))
         status = budget_status(self.budgets[number].spec, pods, scales, disrupted, now_ns)
@@ -211,7 +210,7 @@ class DisruptionBudgets:
         return _Counted(status, instants, owners, [*map(self._scale, owners)])
 
     def admit(self, pod_row: int, now_ns: int) -> tuple[Eviction, str]:
-        """What the API answers to an eviction of this pod, and why; if it is admitted, the budget remembers it."""
+        """Return an eviction's outcome and rejection message. The budget records an admitted one."""
         state = self._state
         self._look_at_new_pods()
         asked = self._protected_by.get(pod_row, ())
@@ -254,18 +253,18 @@ class DisruptionBudgets:
         if not budget.workload:
             return None
         if self._scales is None:
-            raise InputError(f"budget {budget.name!r}: workload {budget.workload!r}, but there are no workloads here")
+            raise InputError(f"budget {budget.name!r}: workload {budget.workload!r} not found; there are no workloads")
         return self._scales.owner(budget.workload)
 
     def _controllers(self, rows: Ints) -> tuple[list[str | None], dict[str, int]]:
-        """What owns each of a budget's pods, and how many pods each owner is asked to run."""
+        """Return the controller of each pod, and the desired replicas of each controller."""
         owners = self._state.pod_owner[rows]
         found = [str(owner) if owner >= 0 else None for owner in owners.tolist()]
         scales = {str(owner): self._scale(owner) for owner in {*owners.tolist()} - {-1}}
         bare = np.flatnonzero(owners < 0)
         if len(bare):
-            # Controllers that the pods' specs name aren't here. Their pods are never lost, but wait for another node:
-            # there are as many as there should be.
+            # Controllers that are only named in pod specs are not simulated. Their pods become pending instead of being
+            # deleted, so the pod count equals the desired scale.
             specs = self._state.pod_columns(rows[bare]).specs
             for place, code in zip(bare.tolist(), specs.codes.tolist(), strict=True):
                 controller = specs.values[code].owner if code >= 0 else None

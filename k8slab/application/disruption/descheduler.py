@@ -1,4 +1,4 @@
-"""The descheduler as a loop: now and then it evicts pods that would be better placed anew."""
+"""Descheduler controller, which periodically evicts pods so that they can be placed better."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ STRATEGIES: Final = (
 )  # fmt: skip
 
 
-# Of the priority classes system-cluster-critical and system-node-critical, and nothing below them.
+# Pods at or above this priority (system-cluster-critical, system-node-critical) are never evicted.
 SYSTEM_CRITICAL: Final = 2_000_000_000
 
 
 @dataclass(frozen=True)
 class Strategy:
-    """One of STRATEGIES.
+    """The settings of one of STRATEGIES.
 
-    thresholds, targets : per cent by resource row; of cpu, memory and pods 100 where they aren't among `resources`
-    deviation           : they are distances from the mean of the nodes
+    thresholds, targets : percentage for each resource row in `resources`; cpu, memory and pods default to 100
+    deviation           : thresholds and targets are offsets from the mean over all nodes
     """
 
     name: str
@@ -64,7 +64,7 @@ class Strategy:
 
 @dataclass(frozen=True)
 class EvictionLimits:
-    """How many pods a round may evict, of a node, of a namespace and in all; None for no limit."""
+    """Maximum evictions in one round: per node, per namespace and in total. None means no limit."""
 
     per_node: int | None = None
     per_namespace: int | None = None
@@ -79,7 +79,7 @@ class _Spent:
 
 
 class Descheduler:
-    """Runs its strategies every period. All that they choose goes by the eviction API and its budgets."""
+    """Runs its strategies every period. Evictions go through the eviction API and respect budgets."""
 
     name = "descheduler"
     rank: int = Rank.HEALING
@@ -122,7 +122,7 @@ class Descheduler:
         for strategy in self._strategies:
             self._balance(strategy, partial(self._evict, strategy.name, spent, now_ns))
 
-    # -- who should go ------------------------------------------------------------------
+    # -- Victim selection ---------------------------------------------------------------
 
     def _balance(self, strategy: Strategy, evict: Evict) -> None:
         if strategy.name == "RemoveDuplicates":
@@ -138,7 +138,7 @@ class Descheduler:
             evict(pod, node)
 
     def _even_out(self, strategy: Strategy, evict: Evict) -> None:
-        """By use: who goes depends on who went."""
+        """Run a utilization strategy, in which each choice depends on the evictions before it."""
         basic = [row for row in map(self._state.schema.index, (CPU, MEMORY, PODS)) if row not in strategy.resources]
         nodes = self._uses([*strategy.resources, *basic])
         low, high = strategy.thresholds, strategy.targets
@@ -152,11 +152,11 @@ class Descheduler:
             high_node_utilization(nodes, low + whole, strategy.number_of_nodes, evict)
 
     def _ready(self) -> np.ndarray:
-        """bool[N]: those that are looked at: there and ready, cordoned or not."""
+        """Return bool[N]: nodes that exist and are ready, including cordoned ones."""
         return self._state.node_alive & np.isin(self._state.node_state, (READY, CORDONED))
 
     def _rows(self) -> Ints:
-        """The pods on these nodes, but for those on their way out."""
+        """Return the pods on ready nodes, excluding terminating pods."""
         state, rows = self._state, self._running.rows()
         return np.asarray(rows[self._ready()[state.pod_node[rows]] & (state.pod_leaving[rows] == 0)])
 
@@ -189,7 +189,7 @@ class Descheduler:
         ]  # fmt: skip
 
     def _alike(self) -> dict[object, dict[int, list[int]]]:
-        """Pods with the same owner and namespace, by node; a workload's pods have the same images."""
+        """Group pods by namespace and owner, then by node. All pods of a workload have the same images."""
         state, rows = self._state, self._movable()
         columns = state.pod_columns(rows)
         groups: dict[object, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
@@ -202,13 +202,13 @@ class Descheduler:
         return groups
 
     def _feasible(self, by_node: Mapping[int, Sequence[int]]) -> int:
-        """How many nodes take pods such as these, by taints, selectors and affinity."""
+        """Return the number of nodes whose taints and labels allow the pods of this group."""
         first = next(iter(by_node.values()))[:1]
         (pod_class,) = self._fits.class_of(np.array(first, dtype=np.int64)).tolist()
         return int((self._fits.is_open() & self._fits.on_node()[pod_class]).sum())
 
     def _unspread(self) -> list[tuple[int, int]]:
-        """By each hard constraint that some pod has: those that must go to come within its skew."""
+        """Return the (pod, node) pairs to evict to satisfy the pods' hard topology spread constraints."""
         state, rows = self._state, self._rows()
         columns, nodes = state.pod_columns(rows), state.node_columns()
         wanted = {
@@ -224,7 +224,7 @@ class Descheduler:
             if domains is None:
                 continue
             mine = selector_mask(one.selector, columns.labels, len(rows)) & columns.namespaces.equals(namespace)
-            # As the scheduler counts: a domain that nobody may use now is one all the same.
+            # As in the scheduler, a domain counts even if its nodes are currently unschedulable.
             included = self._ready() & wanted_nodes(spec, nodes)
             if one.honor_taints:
                 included &= ~tainted(nodes, tolerations)
@@ -245,7 +245,7 @@ class Descheduler:
 
     @staticmethod
     def _last_goes_first(places: Ints, movable: np.ndarray, columns: PodColumns) -> list[int]:
-        """In an order whose last go first: those that stay, those that ask for some nodes, then by priority."""
+        """Sort victims last: unevictable pods, node-constrained pods, then by falling priority."""
 
         def rank(place: int) -> tuple[bool, bool, int]:
             spec = columns.spec(place)
@@ -255,7 +255,7 @@ class Descheduler:
         return sorted(places.tolist(), key=rank)
 
     def _fits_elsewhere(self, row: int, nodes: np.ndarray) -> bool:
-        """Whether one of these nodes, bool[N], but its own has room for a pod."""
+        """Return whether the pod fits on any of `nodes` (bool[N]) other than its own."""
         state, fits = self._state, self._fits
         pod_class = int(fits.class_of(np.array([row]))[0])
         others = nodes & fits.is_open() & fits.on_node()[pod_class] & fits.has_devices(row)
@@ -264,10 +264,10 @@ class Descheduler:
         room = (request <= state.allocatable - state.requested) | (request == 0)
         return bool((others & room.all(axis=0)).any())
 
-    # -- evicting -------------------------------------------------------------------------
+    # -- Eviction -------------------------------------------------------------------------
 
     def _evict(self, strategy: str, spent: _Spent, now_ns: int, pod: int, node: int) -> bool:
-        """Ask for a pod; whether it goes: neither a limit of this round nor a budget keeps it."""
+        """Evict a pod unless a limit of this round or a budget prevents it. Return whether it was."""
         limits, state = self._limits, self._state
         if _is_spent(spent.total, limits.total) or _is_spent(spent.nodes[node], limits.per_node):
             return False
@@ -284,7 +284,7 @@ class Descheduler:
 
 
 def _heeded(constraint: SpreadConstraint, spec: PodSpec, tolerations: Tolerations) -> tuple[PodSpec, Tolerations]:
-    """What of a pod tells which nodes its constraint includes."""
+    """Return the parts of a pod's spec and tolerations that determine which nodes its constraint includes."""
     picky = replace(PLAIN, node_selector=spec.node_selector, node_required=spec.node_required)
     return picky if constraint.honor_affinity else PLAIN, tolerations if constraint.honor_taints else ()
 

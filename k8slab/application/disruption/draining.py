@@ -1,4 +1,4 @@
-"""Drains for whoever works with entities: the evictor over the repositories' state, and the budgets it asks."""
+"""Node drains for the entity-based services: an evictor and budgets over the repositories' state."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from k8slab.errors import UnknownName
 
 
 class Draining:
-    """Empties nodes by the eviction API, and goes on with it whenever it is asked to.
+    """Drains nodes through the eviction API. The caller advances the drains by calling `proceed`.
 
-    record : takes each healing event
+    record : called with each healing event
     """
 
     def __init__(
@@ -34,31 +34,31 @@ class Draining:
         self.evictor = Evictor(state, self.rows, budgets=self.budgets, grace_ns=grace_ns)
 
     def join(self, intents: IntentPort) -> None:
-        """Drain alike with others from now on: what one of them begins, whoever leads goes on with."""
+        """Replicate the drains, so that any leader continues those that another member began."""
         self.rows.join(intents)
         replicate(self.budgets, "budgets", intents, memory=DisruptionBudgets.MEMORY)
         replicate(self.evictor, "evictor", intents, verbs=Evictor.VERBS, memory=Evictor.MEMORY)
 
     def begin(self, node_id: str, reason: str, now_ns: int) -> None:
-        """Cordon the node and ask for its pods, at once. UnknownName if there is no such node."""
+        """Cordon the node and request its pods' eviction now. Raises UnknownName if it does not exist."""
         with self._state.lock:
             self.evictor.drain(self._row(node_id), reason, now_ns)
             self.proceed(now_ns)
 
     def proceed(self, now_ns: int) -> None:
-        """Ask again for those that were refused, and end those whose grace is over."""
+        """Retry the rejected evictions that are due, and finish pods whose grace period has ended."""
         with self._state.lock:
             at_ns = self.evictor.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
                 self.evictor.run_once(now_ns)
 
     def lasts(self, node_id: str) -> bool:
-        """Whether the node's drain isn't over."""
+        """Return whether the node's drain is still in progress."""
         with self._state.lock:
             return self.evictor.draining(self._row(node_id))
 
     def end(self, node_id: str, now_ns: int) -> None:
-        """Stop draining the node, and let pods come to it again."""
+        """Stop draining the node and uncordon it."""
         with self._state.lock:
             self.evictor.uncordon(self._row(node_id), now_ns)
 

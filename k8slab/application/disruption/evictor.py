@@ -1,4 +1,4 @@
-"""Pods are asked to go: by the eviction API with its budgets, by drains that ask again, or without asking."""
+"""Pod termination: by eviction, which respects budgets; by drain, which retries evictions; or by deletion."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from k8slab.errors import InputError
 from k8slab.units import counted
 
 GRACE_NS: Final = 30 * SECOND_NS
-# kubectl drain asks again so long after a 429.
+# kubectl drain retries this long after a 429 response.
 RETRY_NS: Final = 5 * SECOND_NS
 READY: Final = NODE_STATES.index(NodeState.READY)
 CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
@@ -34,7 +34,7 @@ PREEMPTED: Final = LEAVING.index("preempted")
 
 @dataclass
 class _Drain:
-    """A node that is being emptied: the pods that were not admitted yet, and why not when they were last asked for."""
+    """A drain in progress: the pods not yet evicted, and the last rejection message for each."""
 
     node_row: int
     reason: str
@@ -45,24 +45,23 @@ class _Drain:
 
 
 class Evictor:
-    """Ends pods with their grace, and drains nodes.
+    """Terminates pods with a grace period, and drains nodes.
 
-    budgets   : what the eviction API asks; None admits all
-    grace_ns  : how long a pod takes to end once it is told to
-    retry_ns  : how long a drain waits after it was refused
-    daemons   : int64[n] pod rows -> bool[n], those that drains leave alone
+    budgets  : the budgets that evictions must respect; None admits all evictions
+    grace_ns : termination grace period
+    retry_ns : delay before a drain retries rejected evictions
+    daemons  : int64[n] pod rows -> bool[n], the pods that drains skip
 
-    A pod of a workload is leaving until its grace is over and is removed then; its workload
-    makes another at once. A bare pod is taken off its node when its grace is over, and
-    waits for another. On a node whose kubelet is lost nothing ends: the pods of workloads
-    stay there until it returns, bare pods are given up at once.
+    A workload's pod is terminating during the grace period and is then removed; the workload replaces it
+    immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
+    unreachable, workload pods stay terminating until it recovers, and bare pods are unbound immediately.
     """
 
     name = "evictor"
     rank: int = Rank.HEALING
     heeds_pods = False
     heeds_nodes = False
-    # Where several decide: its verbs, and what they leave in its mind.
+    # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = (
         "cordon", "delete", "drain", "evict", "forget", "lose", "preempt", "regain", "run_once", "take_over",
         "uncordon",
@@ -80,7 +79,7 @@ class Evictor:
         daemons: Callable[[Ints], Mask] | None = None,
     ) -> None:
         if grace_ns < 0 or retry_ns <= 0:
-            raise InputError(f"grace_ns={grace_ns:,}, retry_ns={retry_ns:,}; wanted 0 or more, and above 0")
+            raise InputError(f"grace_ns={grace_ns:,}, retry_ns={retry_ns:,}; expected grace_ns >= 0 and retry_ns > 0")
         self._state = state
         self._sink = sink
         self.budgets = budgets if budgets is not None else DisruptionBudgets(state)
@@ -93,10 +92,10 @@ class Evictor:
         self._drains: dict[int, _Drain] = {}
         self._told_before: Ints = np.zeros(0, dtype=np.int64)
 
-    # -- what others ask -----------------------------------------------------------------
+    # -- Requests from other controllers -------------------------------------------------
 
     def delete(self, pod_rows: Ints, reason: str, now_ns: int, *, grace_ns: int | None = None) -> None:
-        """End these pods, and ask no budget: taints do this. Those that are leaving already are passed over."""
+        """Terminate pods without checking budgets, as taints do. Skip pods that are already terminating."""
         state = self._state
         rows = np.asarray(pod_rows, dtype=np.int64)
         rows = rows[state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_node[rows] >= 0)]
@@ -105,9 +104,9 @@ class Evictor:
             self._begin_to_end(rows, now_ns, self.grace_ns if grace_ns is None else grace_ns)
 
     def take_over(self, now_ns: int) -> None:
-        """Pods that are leaving already, as others told them to, end when their grace from now on is over.
+        """Adopt the pods that are already terminating, and remove them one grace period from now.
 
-        None of them waits again: who wants another in its place has made that one.
+        None of them becomes pending again, because their controllers have already created any replacements.
         """
         state = self._state
         rows = np.flatnonzero((state.pod_leaving != 0) & (state.pod_node >= 0))
@@ -116,16 +115,16 @@ class Evictor:
             self._end_after(rows, now_ns + self.grace_ns)
 
     def preempt(self, pod_rows: Ints, reason: str, now_ns: int) -> None:
-        """End these pods with their grace, so that a more important one has their room."""
+        """Terminate these pods gracefully to free capacity for a pod of higher priority."""
         rows = pod_rows[self._state.pod_leaving[pod_rows] == 0]
         if len(rows):
             self._tell("preempt", reason, rows, "", now_ns)
             self._begin_to_end(rows, now_ns, self.grace_ns, PREEMPTED)
 
     def evict(self, pod_rows: Ints, reason: str, now_ns: int, known: dict[int, str] | None = None) -> Mask:
-        """bool[n]: which of these the eviction API admits, one after another; those end with their grace.
+        """Request the eviction of each pod in turn. Return bool[n]: those admitted, which begin to terminate.
 
-        known : pod row -> why it was refused before, which isn't told again; takes what is refused now
+        rejections : pod row -> its last rejection message, which is not emitted again; updated in place
         """
         if not np.count_nonzero(self.budgets.protects(pod_rows)):
             self.delete(pod_rows, reason, now_ns)
@@ -144,9 +143,9 @@ class Evictor:
         return admitted
 
     def drain(self, node_row: int, reason: str, now_ns: int, spared: Ints | None = None) -> None:
-        """Cordon a node and evict its pods, again and again until all are admitted; as kubectl drain does.
+        """Cordon a node and evict its pods, retrying until all are admitted, as kubectl drain does.
 
-        Daemon sets' pods stay, and those that are spared. A node that is being drained already goes on as it is.
+        DaemonSet pods and those in `spared` stay. Does nothing if the node is already being drained.
         """
         if node_row in self._drains:
             return
@@ -160,14 +159,14 @@ class Evictor:
         self._tell_node("drain", reason, node_row, counted(len(rows), "pod"), now_ns)
 
     def cordon(self, node_row: int, now_ns: int) -> None:
-        """Let no more pods come to a node."""
+        """Mark a node unschedulable."""
         state = self._state
         self._mark(node_row, unschedulable=True)
         if state.node_state[node_row] == READY:
             state.set_node_state(node_row, CORDONED)
 
     def uncordon(self, node_row: int, now_ns: int) -> None:
-        """Let pods come to a node again, and stop draining it."""
+        """Make a node schedulable again, and stop draining it."""
         self._drains.pop(node_row, None)
         self._mark(node_row, unschedulable=False)
         if self._state.node_state[node_row] == CORDONED:
@@ -175,23 +174,23 @@ class Evictor:
         self._tell_node("uncordon", "", node_row, "", now_ns)
 
     def forget(self, node_row: int) -> None:
-        """This node goes: there is nothing left to drain, and who was told to leave ends with it."""
+        """Handle a node's removal: cancel its drain and finish its terminating pods."""
         self._drains.pop(node_row, None)
         self._end_leaving(node_row)
 
     def draining(self, node_row: int) -> bool:
-        """Whether a drain of this node still has pods to evict, or pods that it evicted are still there."""
+        """Return whether this node has pods that a drain has yet to evict, or pods that are terminating."""
         if node_row in self._drains:
             return True
         rows = self._state.pods_on(node_row)
         return bool((self._state.pod_leaving[rows] != 0).any())
 
     def lose(self, node_row: int) -> None:
-        """The kubelet of this node answers no more."""
+        """Record that this node's kubelet is unreachable."""
         self._lost.add(node_row)
 
     def regain(self, node_row: int, now_ns: int) -> None:
-        """The kubelet of this node is back: what was told to go meanwhile ends now."""
+        """Record that this node's kubelet has recovered, and finish its terminating pods."""
         self._lost.discard(node_row)
         self._end_leaving(node_row)
 
@@ -202,7 +201,7 @@ class Evictor:
         for drain in self._drains.values():
             drain.left, drain.refused = rows.renumber(drain.left).tolist(), rows.rekey(drain.refused)
 
-    # -- the loop --------------------------------------------------------------------------
+    # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if not self._drains:
@@ -237,7 +236,7 @@ class Evictor:
             took = (now_ns - drain.since_ns) / SECOND_NS
             self._tell_node("drained", drain.reason, drain.node_row, f"all admitted after {took:g} s", now_ns)
 
-    # -- ending pods -----------------------------------------------------------------------
+    # -- Pod termination -------------------------------------------------------------------
 
     def _begin_to_end(self, rows: Ints, now_ns: int, grace_ns: int, why: int = DELETED) -> None:
         state = self._state
@@ -261,7 +260,7 @@ class Evictor:
         self._end(rows[self._state.pod_leaving[rows] != 0])
 
     def _end(self, rows: Ints) -> None:
-        """Pods that ended: a workload's is removed, as is one that was leaving before; a bare one waits for a node."""
+        """Finish termination: remove workload pods and adopted pods, and make bare pods pending."""
         if not len(rows):
             return
         state = self._state
@@ -276,7 +275,7 @@ class Evictor:
             state.unbind(bare)
             state.set_leaving(bare, 0)
 
-    # -- telling ---------------------------------------------------------------------------
+    # -- Taints and events -----------------------------------------------------------------
 
     def _mark(self, node_row: int, *, unschedulable: bool) -> None:
         taints = self._state.node_taints(node_row)

@@ -1,4 +1,4 @@
-"""A row that a controller told of its healing, as the event that the orchestration API knows."""
+"""Converts rows of the `healing` event table to the orchestration API's `SelfHealingEvent`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from k8slab.domain.models import SelfHealingEvent
 
 
 def healing_event(event_id: str, row: Mapping[str, Any]) -> SelfHealingEvent:
-    """The event of a row of the table `healing`, with its pod and node by name ("" for none).
+    """Return the event for a `healing` row that gives its pod and node by name ("" for none).
 
     >>> row = {"time_ns": 0, "action": "evict", "reason": "drain", "pod": "web-0", "node": "n", "success": True}
     >>> event = healing_event("1", {**row, "detail": ""})

@@ -1,4 +1,4 @@
-"""Pods that are made when somebody looks at them: most health checks look at none."""
+"""A lazily built list of pods, because most health checks never read it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from k8slab.domain.models import Pod
 
 
 class LazyPods(Sequence[Pod]):
-    """A sequence that is made when it is first asked for: a thousand entities take 20 ms, every 5 s."""
+    """Sequence of pods that is built on first access. Building 1,000 takes 20 ms, and checks run every 5 s."""
 
     def __init__(self, make: Callable[[], list[Pod]]) -> None:
         self._make = make

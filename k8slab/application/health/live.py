@@ -1,4 +1,4 @@
-"""Nodes and pods of a live cluster watched and healed by the controllers that simulations run."""
+"""Runs the simulation's health controllers against a live cluster."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from k8slab.errors import UnknownName
 
 
 class PodNews:
-    """Asks a health source every so often which containers have ended, and has them restarted.
+    """Polls a health source for failed containers and passes them to `exited` for a restart.
 
-    pods : as the source is asked about them
+    pods : supplies the `Pod` entities that are passed to the health source
     """
 
     name = "pod-news"
@@ -75,12 +75,12 @@ class PodNews:
 
 
 class LiveHealth:
-    """The loops: node health and lifecycle, taint-based eviction, probes, restarts with their back-off.
+    """Wires up node health, node lifecycle, taint-based eviction, probes and restarts with backoff.
 
-    probes     : workload -> its containers' probes
-    move_after : so many restarts on one node, and a pod is placed anew; None, as in Kubernetes, for never
+    probes     : workload name -> the probes of its containers
+    move_after : restarts on one node after which a pod is rescheduled; None means never, as in Kubernetes
 
-    A node that is given up keeps the pods of workloads until it is heard from again, as nobody is there to end them.
+    Workload pods on an unreachable node stay there until it recovers, because no kubelet can terminate them.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class LiveHealth:
         self.controllers: tuple[ControllerPort, ...] = (self.prober, self._monitor, self._lifecycle)
 
     def join(self, intents: IntentPort) -> None:
-        """Watch alike with others from now on. Who is heard from, and what has ended, is known where that is asked."""
+        """Replicate the controllers. Heartbeats and failure reports stay local to the member that polls."""
         replicate(self, "containers", intents, verbs=("exited",), memory=())
         replicate(self.restarts, "restarts", intents, memory=PodRestarts.MEMORY)
         replicate(self.prober, "prober", intents, verbs=PodProber.VERBS, memory=PodProber.MEMORY)
@@ -128,7 +128,7 @@ class LiveHealth:
         replicate(self._lifecycle, "node-lifecycle", intents, verbs=lifecycle.VERBS, memory=lifecycle.MEMORY)
 
     def exited(self, rows: Ints, reason: str, now_ns: int) -> None:
-        """These containers ended."""
+        """Handle the exit of these pods' containers."""
         self.restarts.exited(rows, reason, now_ns)
 
     def prepare_compaction(self, rows: RowMap, now_ns: int) -> None:

@@ -1,4 +1,4 @@
-"""The health monitor: notices failed pods and silent nodes, and calls whoever acts on them."""
+"""Health monitor, which detects failed pods and unresponsive nodes and invokes callbacks."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 class _NoNews:
-    """The health source of a monitor that is given none: only what is saved counts."""
+    """Default health source. It reports nothing, so only the stored state counts."""
 
     def failed_pods(self, running: Sequence[Pod], now_ns: int) -> Collection[str]:
         return ()
@@ -31,14 +31,27 @@ class _NoNews:
 
 
 class HealthMonitor:
-    """Calls back when a pod has failed, or a ready node hasn't been heard from for 30 s.
+    """Detects failed pods and ready nodes that have stopped sending heartbeats.
 
-    on_pod_failure(pod), on_node_failure(node) : called outside all locks, with fresh
-    values, once a failure
-    health : says what failed and who was heard from; without one, a pod has failed when
-             it is saved as FAILED, and a node was heard from at its saved last_heartbeat
-    detector : when a silent node is given up, by the instants at which it was heard from; by
-             default after 30 s
+    Each callback is invoked once per failure, outside all locks, with a fresh copy of the pod or node.
+
+    Parameters
+    ----------
+    pod_repo : PodRepositoryPort
+        The pods to monitor.
+    node_repo : NodeRepositoryPort
+        The nodes to monitor.
+    on_pod_failure : callable, optional
+        Called with each newly failed `Pod`.
+    on_node_failure : callable, optional
+        Called with each `Node` that the monitor marks NOT_READY.
+    health : HealthSourcePort, optional
+        Source of pod failures and node heartbeats. By default, a pod has failed if it is stored as FAILED, and a
+        node's last heartbeat is its stored ``last_heartbeat``.
+    clock : TimePort, optional
+        Source of the current time. Defaults to the system clock.
+    detector : FailureDetector, optional
+        Decides from a node's heartbeat times when it has failed. Defaults to a fixed timeout of 30 s.
     """
 
     def __init__(
@@ -66,12 +79,15 @@ class HealthMonitor:
         self._loop = BackgroundLoop(self.check, INTERVAL_S, "k8slab-health")
 
     def check(self) -> None:
-        """Look at all pods and all nodes once."""
+        """Check all pods and then all nodes, once."""
         self.check_pod_health()
         self.check_node_health()
 
     def check_pod_health(self) -> None:
-        """Save as FAILED what the health source says has failed, and call back for every new failure."""
+        """Mark reported pods FAILED, and call `on_pod_failure` for each new failure.
+
+        If the callback raises, the exception propagates, and the next check reports the pods that are still failed.
+        """
         new = self._newly_failed()
         try:
             for pod in new:
@@ -79,23 +95,29 @@ class HealthMonitor:
                     self._on_pod_failure(pod)
                 self._forget_if_healed(pod)
         except BaseException:
-            # Whoever heals could not: who is failed still is news at the next check.
+            # The callback failed, so report the pods that are still failed again at the next check.
             with self._lock:
                 self._told -= {(pod.pod_id, pod.restart_count) for pod in new}
             raise
 
     def check_node_health(self) -> None:
-        """Save heartbeats that came; save ready nodes silent for over 30 s as NOT_READY, and call back for each."""
+        """Store new heartbeats, and mark ready nodes NOT_READY if their deadline has passed.
+
+        `on_node_failure` is called for each such node. The default deadline is 30 s after the last heartbeat.
+        """
         for node in self._fallen_silent():
             if self._on_node_failure is not None:
                 self._on_node_failure(node)
 
     def start_monitoring(self) -> None:
-        """Check every 10 s in a daemon thread, until stop_monitoring() or until nobody holds the monitor."""
+        """Run `check` every 10 s in a daemon thread.
+
+        The thread ends when `stop_monitoring` is called or the monitor is garbage-collected.
+        """
         self._loop.start()
 
     def stop_monitoring(self) -> None:
-        """End the thread that start_monitoring() began, if any; returns when it has ended."""
+        """Stop the monitoring thread, if there is one, and wait for it to end."""
         self._loop.stop()
 
     def _newly_failed(self) -> list[Pod]:
@@ -107,7 +129,7 @@ class HealthMonitor:
                 return []
             pods = self._pods.list_pods()
             running = [pod for pod in pods if pod.phase is PodPhase.RUNNING]
-            # Kept until they are saved, for the source tells each report once.
+            # Keep the reports until they are saved, because the source returns each one only once.
             self._reported |= {(pod.pod_id, pod.restart_count) for pod in running if pod.pod_id in reported}
             for pod in running:
                 if (pod.pod_id, pod.restart_count) in self._reported:
@@ -120,12 +142,12 @@ class HealthMonitor:
             return new
 
     def _none_failed(self) -> bool:
-        """Whether the columns say that no pod is FAILED; False where there are none to ask."""
+        """Return whether the state columns show no FAILED pod; False if there are no columns."""
         state = state_of(self._pods)
         return state is not None and not (state.pod_alive & (state.pod_phase == _FAILED)).any()
 
     def _forget_if_healed(self, pod: Pod) -> None:
-        # Healed at once, it can fail again before the next check, and that is another failure.
+        # A pod that was healed immediately can fail again before the next check, which is a new failure.
         with self._lock:
             now = self._pods.get_pod(pod.pod_id)
             if now is None or now.phase is not PodPhase.FAILED:
@@ -151,11 +173,11 @@ class HealthMonitor:
             return silent
 
     def _hear(self, node: Node) -> None:
-        """Keep in mind when the node was heard from last, and as much of before as the detector goes by."""
+        """Record the node's last heartbeat, keeping as many earlier ones as the detector uses."""
         arrivals = self._arrivals.setdefault(node.node_id, [])
         at_ns = to_ns(node.last_heartbeat)
         if not arrivals or at_ns != arrivals[-1]:
-            # One that was saved with an earlier heartbeat began anew.
+            # If the node was saved with an older heartbeat, discard the later ones.
             arrivals[:] = [*(at for at in arrivals if at < at_ns), at_ns][-self._detector.memory :]
 
     def _deadline(self, node: Node) -> int:

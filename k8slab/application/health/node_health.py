@@ -1,4 +1,4 @@
-"""The health of nodes: what a failure detector holds of them becomes what the cluster believes."""
+"""Applies a failure detector's suspicions to the state of nodes and their pods."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ Watcher = Callable[[int, bool, int], object]
 
 
 class NodeHealthMonitor:
-    """Sets suspected nodes unknown and their pods not ready, and takes both back when they are heard from again.
+    """Marks suspected nodes Unknown and their pods not ready, and reverts both when heartbeats resume.
 
-    heartbeats : the detector's opinions
-    detector   : its name in the table `health`
-    cordoned   : node row -> whether it is cordoned, which a node that was unknown is again
-    watchers   : called for each change with node row, whether it is suspected, and the time
-    truth      : int64[n] node rows -> bool[n] whether they are really up; None where nobody knows
+    heartbeats : source of the detector's suspicions
+    detector   : the detector's name in the `health` table
+    cordoned   : node row -> whether it is cordoned, so that a recovered node returns to that state
+    watchers   : called on each change with the node row, whether it is suspected, and the time
+    truth      : int64[n] node rows -> bool[n], whether each is actually up; None if unknown
     """
 
     name = "node-health"
     rank: int = Rank.HEALTH
     heeds_pods = False
     heeds_nodes = False
-    # Where several decide: what it holds of nodes is for whoever hears them, what it makes of that for all.
+    # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
     VERBS: Final = ("judge",)
     MEMORY: Final = ("_before", "_since")
 
@@ -60,7 +60,7 @@ class NodeHealthMonitor:
         self._watchers = watchers
         self._truth = truth
         self._since: dict[int, int] = {}
-        # Per suspected node: its pods, when each ran and was ready, by the last that its kubelet knew.
+        # Suspected node -> (pod rows, container start times, ready times), as last known to its kubelet.
         self._before: dict[int, tuple[Ints, Ints, Ints]] = {}
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -68,20 +68,20 @@ class NodeHealthMonitor:
 
     def run_once(self, now_ns: int) -> None:
         rows, suspected = self._heartbeats.take(now_ns)
-        # Of several opinions of one node within a sleep the last one counts.
+        # If a node changed several times since the last run, only the last change counts.
         latest: dict[int, bool] = dict(zip(rows.tolist(), suspected.tolist(), strict=True))
         for row, suspects in latest.items():
             if self._state.node_alive[row] and suspects != (self._state.node_state[row] == UNKNOWN):
                 self.judge(row, suspects, now_ns)
 
     def judge(self, row: int, suspects: bool, now_ns: int) -> None:
-        """Believe another of a node than before."""
+        """Mark a node as suspected or recovered, and notify the watchers."""
         (self._suspect if suspects else self._trust)(row, now_ns)
         for watcher in self._watchers:
             watcher(row, suspects, now_ns)
 
     def report(self, pod_rows: Ints, ready_ns: int) -> None:
-        """Kubelets found these pods ready from an instant on, NEVER for not ready: heard once their nodes are."""
+        """Set when these pods are ready (NEVER: not ready). On Unknown nodes, defer until recovery."""
         state = self._state
         nodes = state.pod_node[pod_rows]
         silent = state.node_state[nodes] == UNKNOWN
@@ -98,7 +98,7 @@ class NodeHealthMonitor:
             )
 
     def restarted(self, pod_rows: Ints) -> None:
-        """Containers of these pods started anew: where the node is silent, nobody hears when they are ready."""
+        """Handle container restarts. Pods on Unknown nodes stay not ready until the node recovers."""
         state = self._state
         unheard = pod_rows[state.node_state[state.pod_node[pod_rows]] == UNKNOWN]
         if len(unheard):
@@ -128,7 +128,7 @@ class NodeHealthMonitor:
         cordoned = self._cordoned is not None and self._cordoned(row)
         state.set_node_state(row, CORDONED if cordoned else READY)
         pods, runs, ready = self._before.pop(row, _NOBODY)
-        # Those that went, or whose containers started anew since, are told of by who did that.
+        # Skip pods that have left or restarted since; the code that did so has set their readiness.
         same = state.pod_alive[pods] & (state.pod_node[pods] == row) & (state.pod_runs_ns[pods] == runs)
         pods, ready = pods[same], np.maximum(ready[same], now_ns)
         for at_ns in np.unique(ready).tolist():

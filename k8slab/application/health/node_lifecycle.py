@@ -1,4 +1,4 @@
-"""The node lifecycle controller: silent nodes are tainted, as fast as their zone allows, and taints evict."""
+"""Node lifecycle controller: taints unhealthy nodes at a per-zone rate, and evicts pods by taint."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
-# The controller looks at its queues ten times a second.
+# The upstream controller processes its queues every 100 ms.
 TAINT_PERIOD_NS: Final = SECOND_NS // 10
 # A pod that tolerates a taint for 0 s can be bound, evicted and replaced forever. In Kubernetes each cycle takes a
 # few API requests. Here it takes this long, so that the clock advances.
@@ -50,22 +50,24 @@ _ADDED, _REMOVED, _UPDATED, _BOUND = (
 
 
 class NodeLifecycleController:
-    """Taints nodes by their state, NoSchedule at once and NoExecute by its zone's queue, and evicts by NoExecute.
+    """Taints nodes according to their state, and evicts pods from nodes with NoExecute taints.
 
-    evictor  : ends the pods; it asks no budget, as Kubernetes' doesn't here
-    rates    : how fast a zone's nodes may be tainted
-    daemons  : int64[n] pod rows -> bool[n]; daemon sets' pods tolerate dead nodes for ever
+    NoSchedule taints are applied immediately, and NoExecute taints through the zone's rate-limited queue.
 
-    It passes over the zones every 5 s, but only while something there may change: whoever
-    changes a node's state says so by `changed`, nodes that come and go are seen. Whose taints
-    they are that evict, and whether they or the pods came first, makes no difference.
+    evictor : deletes the pods; as in Kubernetes, taint-based eviction ignores disruption budgets
+    rates   : how fast a zone's nodes may be tainted
+    daemons : int64[n] pod rows -> bool[n]; DaemonSet pods tolerate unhealthy nodes forever
+
+    Zones are evaluated on a 5 s schedule, but a pass runs only if something may have changed. Code that changes a
+    node's state must call `changed`; added and removed nodes are read from the journal. Any NoExecute taint evicts,
+    regardless of which controller set it and of whether the taint or the pod came first.
     """
 
     name = "node-lifecycle"
     rank: int = Rank.NODE_LIFECYCLE
     heeds_pods = False
     heeds_nodes = False
-    # Where several decide: its turns, and what it has in mind between them.
+    # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
         "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_states", "_timers",
@@ -84,7 +86,7 @@ class NodeLifecycleController:
         daemons: Callable[[Ints], np.ndarray] | None = None,
     ) -> None:
         if period_ns <= 0:
-            raise InputError(f"node lifecycle: a period of {period_ns:,} ns; wanted more than 0")
+            raise InputError(f"node lifecycle: period is {period_ns:,} ns; expected more than 0")
         self._state = state
         self._sink = sink
         self._evictor = evictor
@@ -98,43 +100,44 @@ class NodeLifecycleController:
         self._queues: dict[str, EvictionQueue] = {}
         self._changed: set[int] = set()
         self._pass_ns: int | None = None
-        # The NoExecute taints of nodes that have any, as of the version of the state that was seen last.
+        # Node row -> its NoExecute taints, if it has any, as of the last state version read.
         self._evicting: dict[int, Taints] = {}
         self._seen = state.version
         # Nodes that had NoExecute taints from the start; the journal may no longer record them.
         self._initial = [row for row in self._there(state.node_alive) if _no_execute(self._taints(row))]
-        # Up to this version nothing was done that concerns them.
+        # The journal has no relevant changes up to this version.
         self._passed = 0
-        # Each node's pods that are to go, and the heap of when; a timer that isn't the pod's counts no more.
+        # Eviction timers by node and pod, and a heap of due times. A heap entry is stale if the pod's timer has
+        # changed.
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
         self._due: list[tuple[int, int, int, EvictionTimer, Ints]] = []
         self._numbers = 0
         self._evicted_ns: int | None = None
-        # What every pass so far would have found: passes that find nothing new aren't made.
+        # Start from the result that earlier passes would have had, because passes without changes are skipped.
         self._know_nodes()
         silent = self._silent()
         found = disrupt(self._count(silent), {}, self._rates, self._threshold)
         self._states = dict(found.states)
-        # While nobody is, it makes no difference to a zone who comes or goes.
+        # While no node is unhealthy, adding or removing nodes cannot change a zone's state.
         self._were_silent = self._there(silent)
         for zone, rate in found.rates.items():
             self._queues[zone] = EvictionQueue(rate)
 
     @property
     def heeds_pods_on(self) -> Collection[int]:
-        """The nodes that let pods stay for a while only."""
+        """The nodes with NoExecute taints, on which new pods need eviction timers."""
         return self._evicting.keys()
 
     def heeds_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
-        """Whether a ready node that joins may concern it: a zone that is normal stays so with one more."""
+        """Return whether adding this ready node is relevant. A normal zone stays normal."""
         if self._were_silent and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
             return True
         return bool(_no_execute(taints))
 
-    # -- what others say ---------------------------------------------------------------
+    # -- Notifications -----------------------------------------------------------------
 
     def changed(self, node_row: int, now_ns: int) -> None:
-        """A node's state or taints are others than before."""
+        """Record that a node's state or taints have changed."""
         self._changed.add(node_row)
         self._pass_soon(now_ns)
 
@@ -146,7 +149,7 @@ class NodeLifecycleController:
         due = [(at_ns, number, node, timer, rows.renumber(pods)) for at_ns, number, node, timer, pods in self._due]
         self._due = sorted(entry for entry in due if len(entry[-1]))
 
-    # -- the loop --------------------------------------------------------------------------
+    # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._changed or self._initial or (self._state.version != self._passed and self._evicts_others()):
@@ -166,7 +169,7 @@ class NodeLifecycleController:
                 self._taint_no_schedule(row)
                 self._watch(row, now_ns)
         self._changed.clear()
-        # Nodes that went evict nobody, and thousands go in a week.
+        # Drop removed nodes, of which a simulated week can have thousands.
         self._evicting = {row: taints for row, taints in self._evicting.items() if self._state.node_alive[row]}
         self._read_journal(now_ns)
         if self._pass_ns is not None and self._pass_ns <= now_ns:
@@ -185,7 +188,7 @@ class NodeLifecycleController:
         if self._were_silent and self._may_tip_zones(done) and not self._is_as_passed():
             self._pass_soon(now_ns)
 
-    # -- taints -------------------------------------------------------------------------------
+    # -- Taints -------------------------------------------------------------------------------
 
     def _taint_no_schedule(self, row: int) -> None:
         taints = self._taints(row)
@@ -195,12 +198,12 @@ class NodeLifecycleController:
             self._state.update_node(row, taints=wanted)
 
     def _taint_no_execute(self, row: int, now_ns: int) -> bool:
-        """The node's readiness told by a NoExecute taint; True, for the queue it came from."""
+        """Set the NoExecute taint for the node's readiness. Always return True."""
         if not self._state.node_alive[row]:
             return True
         taints = self._taints(row)
         wanted = tuple(no_execute_taints(self._ready(row), taints))
-        # In any order: others may have added theirs behind it.
+        # Ignore the order, because other controllers may have appended taints.
         if set(wanted) != set(taints):
             self._state.update_node(row, taints=wanted)
             added = [taint.key for taint in wanted if taint not in taints]
@@ -214,7 +217,7 @@ class NodeLifecycleController:
     def _taints(self, row: int) -> Taints:
         return self._state.node_taints(row)
 
-    # -- zones ----------------------------------------------------------------------------------
+    # -- Zones ----------------------------------------------------------------------------------
 
     def _silent(self) -> np.ndarray:
         state = self._state.node_state
@@ -225,7 +228,7 @@ class NodeLifecycleController:
         return found
 
     def _may_tip_zones(self, done: Record) -> bool:
-        """Whether nodes went, or came that may make a difference to their zone."""
+        """Return whether added or removed nodes may have changed a zone's state."""
         verbs = done.verb.tobytes()
         came = done.node[done.verb == _ADDED].tolist() if _ADDED in verbs else ()
         return _REMOVED in verbs or any(
@@ -233,14 +236,14 @@ class NodeLifecycleController:
         )
 
     def _is_as_passed(self) -> bool:
-        """Whether a pass would find the same nodes silent as the last, and all zones as they were."""
+        """Return whether the unhealthy nodes and zone states match the last pass."""
         self._know_nodes()
         silent = self._silent()
         found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
         return found.states == self._states and self._there(silent) == self._were_silent
 
     def _pass_soon(self, now_ns: int) -> None:
-        # At the next pass, which may be now; a queue's token is taken in a pass as well.
+        # Round up to the next pass, which may be now. Queue tokens are also taken during a pass.
         at_ns = -(-now_ns // self._period_ns) * self._period_ns
         self._pass_ns = at_ns if self._pass_ns is None else min(self._pass_ns, at_ns)
 
@@ -253,18 +256,18 @@ class NodeLifecycleController:
         found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
         self._tell_zones(found, now_ns)
         if found.step is DisruptionStep.ENTERED:
-            # It is we who are cut off: nobody is evicted, and those that wait are forgotten.
+            # The controller itself is probably partitioned: cancel all evictions and empty the queues.
             for row in self._suspects(silent):
                 self._acquit(row, now_ns)
-            # The next pass lets those that are still silent wait again, now at the rate 0.
+            # The next pass queues the nodes that are still unhealthy again, at rate 0.
             self._pass_ns = (now_ns // self._period_ns + 1) * self._period_ns
         for zone, rate in found.rates.items():
             self._queue(zone).swap_rate(rate, now_ns)
-        # A zone without nodes is forgotten, and begins anew with its next one.
+        # A zone without nodes is dropped, and starts afresh when it gets a node.
         self._states = dict(found.states)
 
     def _suspects(self, silent: np.ndarray) -> list[int]:
-        """The nodes that a pass may do something about: those that are silent, wait in a queue, or have its taint."""
+        """Return the nodes that are unhealthy, queued, or have a readiness NoExecute taint."""
         rows = silent.copy()
         for row, taints in self._evicting.items():
             rows[row] |= tuple(no_execute_taints("True", taints)) != taints
@@ -277,7 +280,7 @@ class NodeLifecycleController:
             return
         marked = no_execute_taints("True", self._taints(row))
         if len(marked) != len(self._taints(row)):
-            self._taint_no_execute(row, now_ns)  # swapping one for the other is immediate
+            self._taint_no_execute(row, now_ns)  # swapping taints is not rate-limited
         else:
             self._queue(self._zone(row)).add(str(row), now_ns)
 
@@ -299,7 +302,7 @@ class NodeLifecycleController:
         return self._zones[int(self._zone_of[row])]
 
     def _count(self, silent: np.ndarray) -> dict[str, tuple[int, int]]:
-        """Zone -> (ready, not ready)."""
+        """Return zone -> (ready, not ready)."""
         counted = self._state.node_alive & self._counts
         lost = np.bincount(self._zone_of[counted & silent], minlength=len(self._zones)).tolist()
         there = [int(np.count_nonzero(counted & (self._zone_of == code))) for code in range(len(self._zones))]
@@ -318,11 +321,14 @@ class NodeLifecycleController:
         self._zones = list(index)
         self._zone_of, self._counts = np.append(self._zone_of, zone_of), np.append(self._counts, counts)
 
-    # -- eviction by taint ------------------------------------------------------------------------
+    # -- Taint-based eviction ---------------------------------------------------------------------
 
     def _evicts_others(self) -> bool:
-        """Whether somebody changed taints that evict, or pods came to where there are some, since it was last asked;
-        or nodes came or went while others are silent."""
+        """Return whether unread journal entries need this controller to run.
+
+        They do if NoExecute taints changed, if pods were bound to nodes with such taints, or if nodes were added or
+        removed while others are unhealthy.
+        """
         version = self._state.version
         if version > self._seen:
             done = self._state.record(max(self._seen, self._passed))
@@ -332,7 +338,7 @@ class NodeLifecycleController:
         return False
 
     def _concerned(self, done: Record) -> list[int]:
-        """Nodes whose NoExecute taints aren't those that are known, and those that have some and got pods."""
+        """Return the nodes whose NoExecute taints changed, or that have some and got pods."""
         verbs = done.verb.tobytes()
         found: set[int] = set()
         if _ADDED in verbs or _UPDATED in verbs:
@@ -346,7 +352,7 @@ class NodeLifecycleController:
         return sorted(found)
 
     def _watch(self, row: int, now_ns: int) -> None:
-        """Give the pods of a node, where taints changed or pods came, their timers, or take them away."""
+        """Create, keep or cancel the eviction timers of a node's pods."""
         taints = _no_execute(self._taints(row))
         before = self._timers.pop(row, {})
         self._evicting.pop(row, None)
@@ -356,7 +362,7 @@ class NodeLifecycleController:
         state = self._state
         pods = state.pods_on(row)
         pods = pods[state.pod_leaving[pods] == 0]
-        # One that went and came back begins anew.
+        # A pod that was unbound and bound again gets a new timer.
         came = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
         before = {pod: timer for pod, timer in before.items() if came.get(pod, now_ns) <= timer.created_ns}
         tolerations = state.pod_columns(pods).tolerations
@@ -399,7 +405,7 @@ class NodeLifecycleController:
             if len(here):
                 self._evicted_ns = now_ns
 
-    # -- telling ------------------------------------------------------------------------------------
+    # -- Events -------------------------------------------------------------------------------------
 
     def _tell_zones(self, found: ZoneDisruption, now_ns: int) -> None:
         for zone, state in found.states.items():

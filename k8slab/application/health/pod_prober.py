@@ -1,4 +1,8 @@
-"""Probes of containers that fall ill: what they find and when is known at once, only changes are events."""
+"""Event-driven container probes.
+
+When a pod becomes unhealthy, the times of its probe transitions are computed in closed form. Only those
+transitions become events; individual probes are not simulated.
+"""
 
 from __future__ import annotations
 
@@ -18,40 +22,40 @@ from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
-# What the kubelet's kill makes of a container: 128 + SIGKILL.
+# Exit code of a container that the kubelet kills: 128 + SIGKILL.
 KILLED: Final = 137
 
 
 def ready_after(probes: Probes, answers_after_ns: int, where: str) -> int:
-    """How long after its start a healthy container is ready, if its application answers that long after it.
+    """Return the time from a healthy container's start until it is ready, given its startup time.
 
-    Raises InputError for probes that kill every container.
+    Raises InputError if the probes would kill every container.
     """
     found = verdicts(probes, Life(0, 0, answers_after_ns))
     if found.killer is not None:
         raise InputError(
-            f"{where}: its {found.killer.value} probe kills every container after "
-            f"{found.kills_ns / 1e9:g} s, but it answers after {answers_after_ns / 1e9:g} s"
+            f"{where}: the {found.killer.value} probe kills every container after {found.kills_ns / 1e9:g} s, but the "
+            f"application responds only after {answers_after_ns / 1e9:g} s; increase the initial delay"
         )
     return found.ready[0][0] if found.ready else 0
 
 
 class PodProber:
-    """Makes ill pods not ready, and has those restarted that liveness probes give up.
+    """Marks unhealthy pods not ready, and restarts those that fail a liveness or startup probe.
 
-    probes_of : pod row -> its probes, None for a pod without
-    startup   : pod row -> how long its application takes to answer after its container's start, ns
-    report    : called with pod rows and from when on they are ready, NEVER for not ready
-    down      : int32[n] node rows -> bool[n] where no kubelet probes now; None where nobody knows
+    probes_of : pod row -> its probes, or None
+    startup   : pod row -> time from container start until the application responds, in ns
+    report    : called with pod rows and the time from which they are ready; NEVER means not ready
+    down      : int32[n] node rows -> bool[n], whether the kubelet is down; None if unknown
 
-    A pod that isn't ill makes no event: that it becomes ready after its start is in the state.
+    A healthy pod causes no events, because the state already records when it becomes ready.
     """
 
     name = "prober"
     rank: int = Rank.KUBELET
     heeds_pods = False
     heeds_nodes = False
-    # Where several decide: its turns and what it is told, and what it foresees.
+    # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("fall_ill", "get_well", "run_once")
     MEMORY: Final = ("_due", "_ill", "_numbers", "_plan")
 
@@ -72,20 +76,20 @@ class PodProber:
         self._startup = startup
         self._report = report
         self._down = down
-        # (when, number, pod, its container's start, what happens); a pod's newest plan alone counts.
+        # Heap of (time, plan number, pod row, container start, action). Only a pod's latest plan is valid.
         self._due: list[tuple[int, int, int, int, str]] = []
         self._plan: dict[int, int] = {}
         self._ill: dict[int, tuple[int, int]] = {}
         self._numbers = 0
 
     def fall_ill(self, pod_rows: Ints, now_ns: int, well_ns: int = NEVER) -> None:
-        """These pods' applications answer no probe from now on, until `well_ns` or until they are restarted."""
+        """Make these pods fail their probes from now until `well_ns`, or until they are restarted."""
         for row in self._running(pod_rows, now_ns):
             self._ill[row] = now_ns, well_ns
             self._foresee(row, now_ns)
 
     def get_well(self, pod_rows: Ints, now_ns: int) -> None:
-        """These answer again."""
+        """Make these pods pass their probes again."""
         for row in self._running(pod_rows, now_ns):
             if row in self._ill:
                 self._ill[row] = self._ill[row][0], now_ns
@@ -137,7 +141,7 @@ class PodProber:
         return [int(row) for row in rows[state.pod_runs_ns[rows] <= now_ns]]
 
     def _foresee(self, row: int, now_ns: int) -> None:
-        """Plan what the probes will do about a pod from now on."""
+        """Schedule a pod's future probe transitions, replacing any earlier plan."""
         probes = self._probes_of(row)
         if probes is None:
             return
@@ -149,7 +153,7 @@ class PodProber:
         self._numbers += 1
         self._plan[row] = self._numbers
         for at_ns, ready in found.ready:
-            # What lies before the illness has happened.
+            # Transitions before the pod became unhealthy have already been applied.
             if at_ns >= now_ns and at_ns >= ill_ns:
                 heapq.heappush(self._due, (at_ns, self._numbers, row, start_ns, "ready" if ready else "unready"))
         if found.killer is not None and found.kills_ns >= now_ns:

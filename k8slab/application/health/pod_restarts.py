@@ -1,4 +1,4 @@
-"""Containers that ended are started again on their node: at once, or after a back-off that doubles."""
+"""Restarts exited containers on their node, immediately or after an exponential backoff."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 
 
 class PodRestarts:
-    """The kubelets' way with containers that exit, by domain.health.restart_backoff.
+    """Handles container exits as the kubelet does, using `domain.health.restart_backoff`.
 
-    policy_of  : int64[n] pod rows -> the restart policy of each; without it all are restarted Always
-    move_after : so many restarts on one node, and the pod is given to `move` to be placed anew;
-                 None, as in Kubernetes, for never
+    policy_of  : int64[n] pod rows -> the restart policy of each; by default, Always
+    move_after : restarts on one node after which the pod is passed to `move` for rescheduling;
+                 None means never, as in Kubernetes
     move       : called with pod rows, a reason and the time
-    restarted  : called with the rows of pods that run again, or will
+    restarted  : called with the rows of pods that have restarted or will restart
 
-    It keeps no timers: when a pod runs again is known as it ends, and is said to the state.
+    No timers are needed: the restart time is known at the exit and is written to the state.
     """
 
-    # Where several decide: how long each pod's next wait is.
+    # Attributes that Raft snapshots include.
     MEMORY: Final = ("_entries",)
 
     def __init__(
@@ -52,11 +52,11 @@ class PodRestarts:
         self._move_after = move_after
         self._move = move
         self._restarted = restarted
-        # A pod's entry, and when it was bound to the node whose kubelet keeps it.
+        # Pod row -> (backoff entry, bind time). The backoff belongs to one kubelet, so rebinding resets it.
         self._entries: dict[int, tuple[BackoffEntry, int]] = {}
 
     def exited(self, pod_rows: Ints, reason: str, now_ns: int, exit_code: int = 1) -> None:
-        """These pods' containers ended now; those that don't run are passed over."""
+        """Handle the exit of these pods' containers. Pods that are not running are skipped."""
         state = self._state
         rows = pod_rows[state.pod_alive[pod_rows] & (state.pod_node[pod_rows] >= 0)]
         rows = rows[state.pod_runs_ns[rows] <= now_ns]
@@ -71,7 +71,7 @@ class PodRestarts:
         self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code)
 
     def prepare_compaction(self, rows: RowMap) -> None:
-        """Renumber the back-off entries."""
+        """Renumber the backoff entries."""
         self._entries = rows.rekey(self._entries)
 
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:

@@ -1,4 +1,4 @@
-"""The healer: failed pods restart, or are placed anew; failed nodes are emptied."""
+"""Self-healer, which restarts or reschedules failed pods, and evacuates or drains nodes."""
 
 from __future__ import annotations
 
@@ -23,13 +23,28 @@ EVENTS_KEPT: Final = 1000
 
 
 class SelfHealer:
-    """Restarts failed pods where they are, up to three times, then has them placed anew; evacuates and drains nodes.
+    """Restarts or reschedules failed pods, and evacuates or drains nodes.
 
-    What it makes pending waits for whoever schedules. It remembers its last 1,000 events.
+    A failed pod is restarted on its node up to three times, and then made pending. The healer does not schedule
+    pending pods itself. It keeps its last 1,000 events.
 
-    budgets  : disruption budgets that drains honour
-    grace_ns : how long a drained pod takes to end
-    draining : what drains nodes, which others may share; None where the repositories share no state
+    Parameters
+    ----------
+    pod_repo : PodRepositoryPort
+        The pods to heal.
+    node_repo : NodeRepositoryPort
+        The nodes on which they run.
+    clock : TimePort, optional
+        Source of the current time. Defaults to the system clock.
+    budgets : iterable of Budget, default ()
+        Disruption budgets that drains respect.
+    grace_ns : int, default 30 s
+        Termination grace period of drained pods, in nanoseconds.
+
+    Attributes
+    ----------
+    draining : Draining or None
+        The drain service, which other components may share. None unless both repositories use one `ClusterState`.
     """
 
     def __init__(
@@ -51,7 +66,13 @@ class SelfHealer:
         self._recorded = 0
 
     def join(self, intents: IntentPort) -> None:
-        """Heal alike with others from now on: what is healed, and the events of it, are the same for all."""
+        """Replicate the healer, so that all members apply the same actions and record the same events.
+
+        Parameters
+        ----------
+        intents : IntentPort
+            The replicated command log.
+        """
         intents.register("heal_failed_pod", self.heal_failed_pod)
         intents.register("evacuate_node", self.evacuate_node)
         replicate(self, "healer", intents, memory=("_events", "_recorded"))
@@ -59,11 +80,16 @@ class SelfHealer:
             self.draining.join(intents)
 
     def heal_failed_pod(self, pod: Pod) -> None:
-        """Restart the pod on its node; after three restarts make it wait for another instead.
+        """Restart a failed pod on its node, or make it pending after three restarts.
 
-        Stores the pod, updates `pod`, and records a "pod_failure". A pod without a node,
-        or on one that is not ready or unknown, waits too. If the stored pod shows that
-        this failure was seen to already, `pod` is brought up to date and nothing done.
+        A pod also becomes pending if it has no node, or if its node is NOT_READY or UNKNOWN. The pod is stored, and a
+        "pod_failure" event is recorded. If the stored pod shows that this failure was already handled, `pod` is only
+        refreshed.
+
+        Parameters
+        ----------
+        pod : Pod
+            The failed pod. Updated in place.
         """
         with self._ledger.lock:
             stored = self._ledger.pods.get_pod(pod.pod_id)
@@ -79,9 +105,15 @@ class SelfHealer:
                 self._record("pod_failure", pod, node_id, "failed", "taken off its node, to be placed anew")
 
     def evacuate_node(self, node: Node) -> None:
-        """Cordon the node and empty it: its pods wait for another; one "node_evacuation" is recorded for each.
+        """Cordon a node and make its pods pending immediately, ignoring disruption budgets.
 
-        Pods that succeeded stay as they are. Stores the node and its pods, updates `node`.
+        Succeeded pods are left unchanged. The node and its pods are stored, and one "node_evacuation" event is recorded
+        per evicted pod.
+
+        Parameters
+        ----------
+        node : Node
+            The node to evacuate. Updated in place.
         """
         with self._ledger.lock:
             stored = self._ledger.nodes.get_node(node.node_id)
@@ -96,11 +128,24 @@ class SelfHealer:
             update(node, replace(emptied, pods=[]))
 
     def drain_node(self, node: Node, reason: str = "drain") -> None:
-        """Cordon the node and evict its pods as the budgets allow, with their grace; that is recorded.
+        """Cordon a node and evict its pods, respecting disruption budgets and the grace period.
 
-        Who is refused now is asked for again by `continue_drains`, 5 s later and again, until all
-        are gone; they wait for another node then. Updates `node`. Unlike `evacuate_node` it asks. Raises
-        UnknownName for a node that isn't there, InputError where the two repositories share no state.
+        `continue_drains` retries rejected evictions every 5 s until the node is empty. Evicted pods become pending.
+        Each step is recorded as a healing event.
+
+        Parameters
+        ----------
+        node : Node
+            The node to drain. Updated in place.
+        reason : str, default "drain"
+            Reason recorded in the events.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        InputError
+            If the two repositories do not share a `ClusterState`.
         """
         self._drains().begin(node.node_id, reason, self._clock.now())
         stored = self._ledger.nodes.get_node(node.node_id)
@@ -108,16 +153,50 @@ class SelfHealer:
             update(node, stored)
 
     def continue_drains(self) -> None:
-        """Go on with drains that are due; called at times, unless `draining.evictor` is on a calendar."""
+        """Retry the evictions that are due, and finish pods whose grace period has ended.
+
+        Call this periodically, unless ``draining.evictor`` is registered with an event calendar.
+        """
         if self.draining is not None:
             self.draining.proceed(self._clock.now())
 
     def drain_lasts(self, node: Node) -> bool:
-        """Whether pods of a node that is being drained are there still."""
+        """Return whether a node's drain is still in progress.
+
+        Parameters
+        ----------
+        node : Node
+            The node to check.
+
+        Returns
+        -------
+        bool
+            True while the node has pods that are still to be evicted or are terminating.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        InputError
+            If the two repositories do not share a `ClusterState`.
+        """
         return self._drains().lasts(node.node_id)
 
     def uncordon_node(self, node: Node) -> None:
-        """Stop draining the node, and let pods come again. Updates `node`."""
+        """Stop draining a node and make it schedulable again.
+
+        Parameters
+        ----------
+        node : Node
+            The node to uncordon. Updated in place.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        InputError
+            If the two repositories do not share a `ClusterState`.
+        """
         self._drains().end(node.node_id, self._clock.now())
         stored = self._ledger.nodes.get_node(node.node_id)
         if stored is not None:
@@ -126,25 +205,42 @@ class SelfHealer:
     def _drains(self) -> Draining:
         if self.draining is None:
             raise InputError(
-                "a drain asks disruption budgets, which count pods in a state that both repositories share; "
-                "these have none: use evacuate_node, or the in-memory repositories on one ClusterState"
+                "cannot drain: disruption budgets need pod and node repositories that share a state; "
+                "use evacuate_node, or create the in-memory repositories on one ClusterState"
             )
         return self.draining
 
     def record_healing_event(self, event: SelfHealingEvent) -> None:
-        """Remember the event; the oldest is forgotten beyond 1,000."""
+        """Store a copy of an event, dropping the oldest if there are more than 1,000.
+
+        Parameters
+        ----------
+        event : SelfHealingEvent
+            The event to store.
+        """
         with self._ledger.lock:
             self._events.append(replace(event, metadata=dict(event.metadata)))
 
     def get_healing_events(self, limit: int = 100) -> list[SelfHealingEvent]:
-        """The last events, at most `limit`, oldest first."""
+        """Return the most recent healing events.
+
+        Parameters
+        ----------
+        limit : int, default 100
+            Maximum number of events.
+
+        Returns
+        -------
+        list of SelfHealingEvent
+            Copies of the events, oldest first.
+        """
         with self._ledger.lock:
             last = list(self._events)[-limit:] if limit > 0 else []
             return [replace(event, metadata=dict(event.metadata)) for event in last]
 
     def _can_restart_on(self, node_id: str) -> bool:
         node = self._ledger.nodes.get_node(node_id) if node_id else None
-        # A node that only the pod knows of may be another adapter's: nothing speaks against it.
+        # A node that is not in this repository may belong to another adapter, so assume that it is healthy.
         away = node is not None and node.state in (NodeState.NOT_READY, NodeState.UNKNOWN)
         return bool(node_id) and not away
 
@@ -171,6 +267,6 @@ class SelfHealer:
 
 
 def _healed_since(stored: Pod, seen: Pod) -> bool:
-    """Whether the stored pod is past the failure that `seen` shows: two watchers can report one failure."""
+    """Return whether the failure in `seen` was already handled. Two watchers can report one failure."""
     moved = stored.node_id != seen.node_id or stored.restart_count > seen.restart_count
     return moved and stored.phase is not PodPhase.FAILED

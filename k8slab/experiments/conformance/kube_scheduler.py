@@ -1,9 +1,9 @@
-"""The suite "kube-scheduler": scenarios recorded from kube-scheduler's own code, in native Kubernetes objects.
+"""The "kube-scheduler" suite: scenarios recorded from kube-scheduler, as native Kubernetes objects.
 
-Nothing here decides. A scenario's objects become one dump, as kubectl would print it, and go
-through Cluster.from_kubernetes and Workload.from_kubernetes; its plug-in arguments become a
-KubeSchedulerConfiguration; the policy of that configuration judges the pod on a state of that
-cluster. What comes out is written down in the form of what was recorded, and compared.
+This module contains no scheduling logic. It combines a scenario's objects into one dump, as kubectl would print
+it, and loads that with `Cluster.from_kubernetes` and `Workload.from_kubernetes`. The plugin arguments become a
+KubeSchedulerConfiguration, whose policy evaluates the pod. The result is converted to the recorded format and
+compared.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from k8slab.policies.preemption import NoCandidate
     from k8slab.policies.snapshot import Snapshot
 
-# A scenario's lists, and the kind of what they hold.
+# Scenario key -> the kind of the objects that it lists.
 _KINDS: Final = {
     "nodes": "Node",
     "pods": "Pod",
@@ -40,7 +40,7 @@ _KINDS: Final = {
 }
 _GROUPS: Final = {"ReplicaSet": "apps/v1", "StatefulSet": "apps/v1", "PodDisruptionBudget": "policy/v1"}
 _CODES: Final = {1: "Unschedulable", 2: "UnschedulableAndUnresolvable"}
-# These inform: the order of nodes changes no decision, and what a PreFilter skips shows in no verdict. They are told.
+# Reported but not compared: neither the node order nor the plugins skipped in PreFilter affect a decision.
 _NOT_COMPARED: Final = (("nodeOrder",), ("preFilter", "skipped"))
 _ALL: Final = ""  # the decision as a whole
 _SCORE_PARTS: Final = {"raw": "raw scores", "normalized": "normalized scores", "weighted": "weighted scores"}
@@ -50,19 +50,19 @@ Json = dict[str, Any]
 
 
 class KubeScheduler:
-    """Every node's verdict, every score, the tie set, the victims."""
+    """Compares every node's filter result, every score, the tied best nodes and the preemption victims."""
 
     name = "kube-scheduler"
     noun = "scenario"
     source = "kube-scheduler v1.34.1's own code, default profile and feature gates"
     rule = (
-        "A scenario passes only if everything recorded of it is equal, to the digit: for every node the verdict with "
-        "plug-in, code and reasons; every plug-in's raw, normalized and weighted score; totals and best nodes; the "
-        "event text; and with preemption every candidate, its victims and the choice."
+        "A scenario passes only if every recorded value matches exactly: each node's filter verdict with plugin, code "
+        "and reasons; each plugin's raw, normalized and weighted score; the totals and best nodes; the event text; "
+        "and, for preemption, every candidate, its victims and the chosen node."
     )
     counting = (
-        "A node's verdict counts for the plug-in that refused it first, and for none where it was feasible; a score "
-        "for the plug-in that gave it, on each feasible node."
+        "A node's verdict is attributed to the first plugin that rejected the node, or to none if it was feasible. "
+        "A score is attributed to its plugin, once per feasible node."
     )
     verdicts = False
     facts: Mapping[str, tuple[str, ...]] = {
@@ -73,11 +73,11 @@ class KubeScheduler:
     }
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
-        """The scenarios of these files. Raises InputError for what is none, with file and line."""
+        """Yield the scenarios in these files. Raises InputError, with file and line, for invalid ones."""
         for where, scenario in records(paths):
             for key, kind in (("id", str), ("category", str), ("expect", dict)):
                 if not isinstance(scenario.get(key), kind):
-                    raise InputError(f"{where}: no {key!r} in it; wanted a recorded scheduling scenario")
+                    raise InputError(f"{where}: missing or invalid {key!r}; expected a recorded scheduling scenario")
             yield Case(scenario["category"], scenario["id"], scenario, where)
 
     def judge(self, case: Case) -> Outcome:
@@ -96,11 +96,11 @@ class KubeScheduler:
         return Outcome(not differences, computed, differences, compared, equal, error)
 
 
-# -- what the library decides --------------------------------------------------
+# -- Computing the result ------------------------------------------------------
 
 
 def actual(scenario: Mapping[str, Any]) -> Json:
-    """What the library makes of a scenario, in the form of its `expect`."""
+    """Run a scenario and return the result in the format of its `expect`."""
     token = UNVALIDATED.set("unvalidated" in (scenario.get("tags") or ()))
     try:
         # Recorded cases contain finished pods and pods on missing nodes on purpose.
@@ -125,7 +125,7 @@ def _actual(scenario: Mapping[str, Any]) -> Json:
 
 
 def _dump(scenario: Mapping[str, Any]) -> Json:
-    """All objects but the pods to schedule, as one List."""
+    """Return all objects except the pods to schedule, as one List."""
     items = []
     for key, kind in _KINDS.items():
         header = {"apiVersion": _GROUPS.get(kind, "v1"), "kind": kind}
@@ -174,7 +174,7 @@ def _prefilter(evaluation: Evaluation) -> Json:
 
 
 def _verdicts(evaluation: Evaluation, nodes: NodeColumns) -> Json:
-    """By node name: feasible, or the first plug-in that refused it and why."""
+    """Return node name -> feasible, or the first plugin that rejected the node and its reasons."""
     return {name: _verdict(evaluation, row) for row, name in enumerate(nodes.names)}
 
 
@@ -193,7 +193,7 @@ def _verdict(evaluation: Evaluation, row: int) -> Json:
 def _scores(evaluation: Evaluation, nodes: NodeColumns) -> Json:
     from k8slab.policies.profile import VOLUME_SCORES
 
-    # Without volumes these take no part, but they are in the profile.
+    # The volume plugins are in the profile, but are skipped for pods without volumes.
     weights = {name: _whole(weight) for name, weight in zip(evaluation.scores, evaluation.weights, strict=True)}
     part = [index for index, took in enumerate(evaluation.took_part) if took]
     skipped = set(weights) - {evaluation.scores[index] for index in part}
@@ -218,7 +218,7 @@ def _node_scores(evaluation: Evaluation, row: int, part: list[int]) -> Json:
 
 
 def _whole(number: Any) -> int | float:
-    """An int, as recorded; what isn't whole stays as it is, and differs."""
+    """Return an int, as recorded. A fractional value stays a float, so that it fails the comparison."""
     return int(number) if float(number).is_integer() else float(number)
 
 
@@ -230,7 +230,7 @@ def _preemption(policy: Policy, snapshot: Snapshot, evaluation: Evaluation) -> J
         names[row]: {"victims": [victim.name for victim in candidate.victims], "numPDBViolations": candidate.violations}
         for row, candidate in (found.candidates or {}).items()
     }
-    # The scheduler takes any of the ties; what was recorded takes the first name.
+    # The scheduler may choose any tied node; the recording uses the first by name.
     ties = sorted(names[row] for row in found.ties)
     told = {
         "ran": True,
@@ -241,7 +241,7 @@ def _preemption(policy: Policy, snapshot: Snapshot, evaluation: Evaluation) -> J
         "candidates": candidates,
     }
     if found.message:
-        # DynamicResources' PostFilter speaks first; without claims it has nothing to offer.
+        # The PostFilter of DynamicResources runs first, and reports this when there are no claims.
         told["message"] = f"no new claims to deallocate, {found.message}"
     if found.refused:
         told["nonCandidates"] = {names[row]: _no_candidate(outcome) for row, outcome in found.refused.items()}
@@ -254,7 +254,7 @@ def _no_candidate(outcome: NoCandidate) -> Json:
 
 
 def _steps(cluster: Cluster, workload: Workload, policy: Policy) -> Json:
-    """One pod after another, each bound to the first name of its best nodes."""
+    """Schedule the pods in order, binding each to the first of its best nodes by name."""
     schema = cluster.schema.union(workload.schema)
     state, pods = cluster.new_state(schema), workload.columns(schema)
     order = _order(state.node_columns())
@@ -290,11 +290,11 @@ def _best(evaluation: Evaluation, nodes: NodeColumns) -> list[str]:
     ]
 
 
-# -- comparing -----------------------------------------------------------------
+# -- Comparison ----------------------------------------------------------------
 
 
 def _differences(expected: Any, got: Any, path: tuple[str, ...] = ()) -> Iterator[Difference]:
-    """Everything that is not equal in value and type, with what is missing on either side."""
+    """Yield every difference in value or type, including keys that are missing on either side."""
     if path in _NOT_COMPARED:
         return
     if path == ("steps",) and isinstance(expected, list) and isinstance(got, list) and len(expected) == len(got):
@@ -308,16 +308,16 @@ def _differences(expected: Any, got: Any, path: tuple[str, ...] = ()) -> Iterato
 
 
 class _Missing:
-    """Stands where one side has nothing."""
+    """Sentinel for a value that one side lacks."""
 
 
 def _is_a_verdict(path: tuple[str, ...]) -> bool:
-    """A node's verdict is told as a whole."""
+    """Return whether the path is a node's filter verdict, which is compared as one value."""
     return len(path) == 2 and path[0] == "filter"
 
 
 def _same(a: Any, b: Any) -> bool:
-    """Equal in type as well: True is not 1, and 3.0 is not 3."""
+    """Return whether two values are equal in type too: True differs from 1, and 3.0 from 3."""
     if type(a) is not type(b):
         return False
     if isinstance(a, dict):
@@ -348,7 +348,7 @@ def _text(value: Any) -> str:
 
 
 def _agreement(expected: Mapping[str, Any], got: Mapping[str, Any]) -> tuple[Counter[Any], Counter[Any]]:
-    """By (plug-in, kind): how many decisions and scores were recorded, and how many of them came out equal."""
+    """Return the counts of recorded and of matching values, by (plugin, kind)."""
     compared: Counter[tuple[str, str]] = Counter()
     equal: Counter[tuple[str, str]] = Counter()
 

@@ -1,8 +1,7 @@
-"""Conformance: recorded cases, computed again and compared, and what came of it.
+"""Conformance runner, which recomputes recorded cases and collects the results.
 
-A suite knows one kind of case: where a file holds them, how the library computes what a case
-recorded, and where the two differ. The runner does the rest, and lets nothing pass by
-accident: a case that raises has failed, one given twice counts once, and no case is no pass.
+A suite defines one kind of case: how to read it, how to compute it and how to compare the results. The runner
+prevents accidental passes: a case that raises fails, a duplicate counts once, and a run without cases fails.
 """
 
 from __future__ import annotations
@@ -28,21 +27,21 @@ from k8slab.files.text import read_text
 if TYPE_CHECKING:
     import pandas as pd
 
-# Each is loaded when it is asked for.
+# Suites are imported on demand.
 _SUITES: Final = {
     "kube-scheduler": "k8slab.experiments.conformance.kube_scheduler:KubeScheduler",
     "controllers": "k8slab.experiments.conformance.controllers:ControllersSuite",
     "raft": "k8slab.experiments.conformance.raft.suite:RaftSuite",
 }
 _SUFFIXES: Final = (".jsonl.gz", ".jsonl", ".json.gz", ".json")
-_LONGEST: Final = 200  # characters of a value in a message
+_LONGEST: Final = 200  # maximum characters of a value in a message
 
 
 @dataclass(frozen=True)
 class Case:
     """One recorded case.
 
-    given : all that the file says of it, what it expects too
+    given : the complete record, including the expected result
     where : file and line, for messages
     """
 
@@ -54,10 +53,10 @@ class Case:
 
 @dataclass(frozen=True)
 class Difference:
-    """One thing that was computed otherwise than recorded.
+    """One mismatch between a recorded and a computed value.
 
-    expected, got : "" both where `where` says it all
-    node, plugin  : whose it is, "" where that means nothing
+    expected, got : both "" if `where` describes the mismatch completely
+    node, plugin  : the node and plugin concerned, or "" if not applicable
     """
 
     where: str
@@ -75,13 +74,13 @@ class Difference:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What one case gave.
+    """The result of running one case.
 
-    actual   : what was computed, in the form of what was expected
-    compared : (name, kind) -> how many things were compared; a name is a plug-in's or of
-               whatever else decided, "" for the decision as a whole
-    equal    : (name, kind) -> how many of them were equal
-    error    : what was raised, "" for nothing
+    actual   : the computed result, in the format of the expected one
+    compared : (name, kind) -> number of values compared; the name is a plugin or rule, or "" for the
+               decision as a whole
+    equal    : (name, kind) -> number of those values that matched
+    error    : the exception raised, or ""
     """
 
     passed: bool
@@ -93,15 +92,15 @@ class Outcome:
 
 
 class Suite(Protocol):
-    """One kind of recorded cases.
+    """Protocol for one kind of recorded case.
 
-    name     : what the command calls it
-    noun     : what its cases are called, one of them
-    source   : where they were recorded, in a few words
-    rule     : when one passes, in a sentence or two
-    counting : what was counted for whom, likewise
-    facts    : what the report tells by number: label -> the kinds of `Outcome.compared` that it adds up
-    verdicts : whether what is written of each case says if it passed: not everything in it had to be equal
+    name     : the suite's name on the command line
+    noun     : singular noun for its cases
+    source   : short description of where the cases were recorded
+    rule     : the pass criterion, in a sentence or two
+    counting : how comparisons are attributed, in a sentence or two
+    facts    : totals shown in the report: label -> the kinds in `Outcome.compared` to add up
+    verdicts : whether each case's output states if it passed, for suites that do not require every value to match
     """
 
     name: str
@@ -113,15 +112,15 @@ class Suite(Protocol):
     verdicts: bool
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
-        """The cases of these files, in order. Raises InputError for what is no case, with file and line."""
+        """Yield the cases in these files, in order. Raises InputError, with file and line, for invalid ones."""
 
     def judge(self, case: Case) -> Outcome:
-        """Compute a case and compare. What it raises fails the case."""
+        """Compute a case and compare it with the recording. Any exception fails the case."""
 
 
 @dataclass(frozen=True)
 class CaseResult:
-    """A case that was judged."""
+    """Whether one case passed, and its differences."""
 
     category: str
     id: str
@@ -131,12 +130,20 @@ class CaseResult:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Conformance:
-    """What came of a suite's cases.
+    """The results of running a conformance suite.
 
-    results  : a case each, in the order of the files
-    compared : (name, kind) -> how many things were compared
-    equal    : (name, kind) -> how many of them were equal
-    files    : file name -> sha256 of its content
+    Parameters
+    ----------
+    suite : Suite
+        The suite that was run.
+    results : tuple of CaseResult
+        One result per case, in file order.
+    compared : mapping of (str, str) to int
+        Number of values compared, by (name, kind).
+    equal : mapping of (str, str) to int
+        Number of those values that matched.
+    files : mapping of str to str
+        SHA-256 of each input file, by file name.
     """
 
     suite: Suite
@@ -147,38 +154,38 @@ class Conformance:
 
     @property
     def passed(self) -> int:
-        """How many cases passed."""
+        """Number of cases that passed."""
         return sum(result.passed for result in self.results)
 
     @property
     def failed(self) -> int:
-        """How many did not."""
+        """Number of cases that failed."""
         return len(self.results) - self.passed
 
     @property
     def ok(self) -> bool:
-        """Whether there were cases, and all of them passed."""
+        """Whether there was at least one case and all cases passed."""
         return bool(self.results) and not self.failed
 
     def categories(self) -> dict[str, tuple[int, int]]:
-        """Category -> (passed, all), in order of first appearance."""
+        """Return category -> (passed, total), in order of first appearance."""
         every = Counter(result.category for result in self.results)
         passed = Counter(result.category for result in self.results if result.passed)
         return {category: (passed[category], count) for category, count in every.items()}
 
     def lines(self) -> list[str]:
-        """A line a category, and the sum: what the command prints."""
+        """Return the lines that the command prints: one per category, and the total."""
         told = [f"{category}: {passed}/{count}" for category, (passed, count) in self.categories().items()]
         return [*told, f"{self.passed} passed, {self.failed} failed"]
 
     def differences(self, most: int | None = None) -> list[tuple[str, Difference]]:
-        """(case, difference), the first of all that there are."""
+        """Return (case ID, difference) pairs in order: the first `limit`, or all by default."""
         found = [(result.id, difference) for result in self.results for difference in result.differences]
         return found[:most]
 
     @cached_property
     def frame(self) -> pd.DataFrame:
-        """One row a case: category, case, passed, differences."""
+        """One row per case, with columns category, case, passed and differences."""
         import pandas as pd
 
         rows = [(result.category, result.id, result.passed, len(result.differences)) for result in self.results]
@@ -188,7 +195,7 @@ class Conformance:
 
     @cached_property
     def agreement(self) -> pd.DataFrame:
-        """One row a name and kind of thing that was compared: name, kind, compared, equal."""
+        """One row per (name, kind) compared, with columns name, kind, compared and equal."""
         import pandas as pd
 
         rows = [(*key, count, self.equal.get(key, 0)) for key, count in sorted(self.compared.items())]
@@ -197,7 +204,7 @@ class Conformance:
         )
 
     def manifest(self) -> dict[str, Any]:
-        """Which files, by which versions, with what result."""
+        """Return the suite name, input file hashes, package versions and result summary."""
         from k8slab.experiments.manifest import versions
 
         return {
@@ -208,12 +215,12 @@ class Conformance:
         }
 
     def content_hash(self) -> str:
-        """sha256 (hex) of every case's verdict and differences."""
+        """Return the hexadecimal SHA-256 of every case's verdict and differences."""
         told = [[r.category, r.id, r.passed, [str(difference) for difference in r.differences]] for r in self.results]
         return hashlib.sha256(json.dumps(told).encode()).hexdigest()
 
     def to_html(self, path: str | Path) -> Path:
-        """Write the report, one HTML file. Raises OutputError."""
+        """Write the report as one HTML file and return its path. Raises OutputError on failure."""
         from k8slab.analysis.conformance_report import render
 
         return write_text(Path(path), render(self))
@@ -231,12 +238,12 @@ class Conformance:
 
 
 def suite_names() -> tuple[str, ...]:
-    """The names of the suites."""
+    """Return the names of the available suites."""
     return tuple(_SUITES)
 
 
 def suite(name: str) -> Suite:
-    """A suite by its name. Raises UnknownName."""
+    """Return the suite with this name. Raises UnknownName if there is none."""
     if name not in _SUITES:
         raise UnknownName("suite", name, _SUITES)
     module, _, kind = _SUITES[name].partition(":")
@@ -251,14 +258,35 @@ def conform(
     progress: bool = True,
     on_case: Callable[[Case, Outcome], None] | None = None,
 ) -> Conformance:
-    """Judge all cases of these files and folders.
+    """Run all cases in the given files and folders.
 
-    on_case : called with each case as soon as it is judged
+    Identical cases count once; cases with the same ID but different content are distinct. All files are read before
+    the first case runs.
 
-    Every case counts once, however often it is given; the same name with other content is
-    another case. All files are read before the first case is judged. Raises UnknownName for a
-    suite, InputError for a file or line that holds no case; Ctrl-C raises Interrupted with what
-    had been judged as its `partial`.
+    Parameters
+    ----------
+    which : Suite or str
+        The suite, or a name from `suite_names`.
+    paths : iterable of str or Path
+        Case files, or folders that contain them.
+    progress : bool, default True
+        Whether to show a progress bar.
+    on_case : callable, optional
+        Called with each case and its outcome as soon as the case has run.
+
+    Returns
+    -------
+    Conformance
+        The results.
+
+    Raises
+    ------
+    UnknownName
+        If there is no suite with this name.
+    InputError
+        If a file or line does not hold a valid case.
+    Interrupted
+        On Ctrl-C. Its `partial` attribute holds the results so far.
     """
     chosen = suite(which) if isinstance(which, str) else which
     files = case_files(paths)
@@ -290,14 +318,14 @@ def _judged(chosen: Suite, case: Case) -> Outcome:
 
 
 def raised(error: Exception) -> Difference:
-    """An exception as a case's difference, with the line that raised it."""
+    """Convert an exception to a difference that names the line that raised it."""
     last = traceback.extract_tb(error.__traceback__)[-1:]
     at = "".join(f" ({Path(frame.filename).name}:{frame.lineno})" for frame in last)
     return Difference("raises", "nothing", f"{type(error).__name__}: {error}{at}")
 
 
 def _census(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
-    """How many distinct cases there are, and which ordinal numbers repeat one."""
+    """Return the number of distinct cases, and the indices of the duplicates."""
     seen: set[tuple[str, str, bytes]] = set()
     repeated = set()
     for number, case in enumerate(cases):
@@ -310,7 +338,7 @@ def _census(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
 
 
 class _Tally:
-    """What has been judged so far."""
+    """Accumulates case results."""
 
     def __init__(self, chosen: Suite, files: Iterable[Path]) -> None:
         self._suite = chosen
@@ -329,25 +357,25 @@ class _Tally:
         return Conformance(self._suite, tuple(self._results), dict(self._compared), equal, self._files)
 
 
-# -- files ---------------------------------------------------------------------
+# -- Case files ----------------------------------------------------------------
 
 
 def case_files(paths: Iterable[str | Path]) -> list[Path]:
-    """The files named, and those that lie in the folders named, each once. Raises InputError."""
+    """Return the given files and the case files in the given folders, without duplicates. Raises InputError."""
     found: dict[Path, Path] = {}
     for path in map(Path, paths):
         inside = [path]
         if path.is_dir():
             inside = sorted(file for file in path.iterdir() if file.name.endswith(_SUFFIXES))
         elif not path.name.endswith(_SUFFIXES):
-            raise InputError(f"{str(path)!r} is no file of cases; wanted one that ends in {', '.join(_SUFFIXES)}")
+            raise InputError(f"{str(path)!r} is not a case file; expected a name ending in {', '.join(_SUFFIXES)}")
         for file in inside:
             found.setdefault(file.resolve(), file)
     return list(found.values())
 
 
 def records(paths: Iterable[Path]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """(where, object) of every line of a .jsonl file, and every item of a .json file's array."""
+    """Yield (location, object) for each line of a .jsonl file and each array item of a .json file."""
     for path in paths:
         yield from _records_of(path)
 
@@ -367,14 +395,14 @@ def _items(content: Any, name: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
     for number, item in enumerate(items):
         where = f"{name}, item {number}" if isinstance(content, list) else name
         if not isinstance(item, dict):
-            raise InputError(f"{where}: found {type(item).__name__}; wanted an object")
+            raise InputError(f"{where}: found {type(item).__name__}; expected an object")
         yield where, item
 
 
 def _object(line: str, where: str) -> Mapping[str, Any]:
     found = parse_json(line, where)
     if not isinstance(found, dict):
-        raise InputError(f"{where}: found {type(found).__name__}; wanted an object")
+        raise InputError(f"{where}: found {type(found).__name__}; expected an object")
     return found
 
 

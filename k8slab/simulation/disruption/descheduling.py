@@ -1,4 +1,4 @@
-"""A descheduler of a simulated cluster, as data."""
+"""User-facing specification of the descheduler in a simulation."""
 
 from __future__ import annotations
 
@@ -23,18 +23,44 @@ _HIGH = {"cpu": 50.0, "memory": 50.0, "pods": 50.0}
 
 @dataclass(frozen=True, kw_only=True)
 class Descheduler:
-    """sigs.k8s.io/descheduler with some of its strategies, in this order, every `period`.
+    """A model of sigs.k8s.io/descheduler, which periodically evicts pods so that they are placed again.
 
-    strategies : names of STRATEGIES
-    thresholds : per cent by resource: a node at or below all of them is underused. Where cpu, memory or pods aren't
-                 named, evictions end at least when the others have no more of them
-    targets    : of LowNodeUtilization: a node above any of them is overused
-    deviation  : thresholds and targets are distances from the nodes' mean
-    number_of_nodes : nothing is done unless more nodes than this are underused
-    max_per_node, max_per_namespace, max_total : evictions a round, None for no limit
-    evict_bare_pods : pods of no workload too
+    Evictions respect disruption budgets. All parameters are keyword-only.
 
-    Raises InputError that names the key and the value; UnknownName for a strategy that isn't.
+    Parameters
+    ----------
+    strategies : sequence of str, default ("LowNodeUtilization",)
+        The strategies to run, in order: "LowNodeUtilization", "HighNodeUtilization", "RemoveDuplicates" or
+        "RemovePodsViolatingTopologySpreadConstraint".
+    thresholds : mapping of str to float, default 20 for cpu, memory and pods
+        Percentage per resource. A node at or below all thresholds is underutilized. Even if cpu, memory or pods is
+        not listed, evictions stop when the destination nodes run out of it.
+    targets : mapping of str to float, default 50 for cpu, memory and pods
+        Percentage per resource for LowNodeUtilization, with the same keys as `thresholds`. A node above any target is
+        overutilized.
+    deviation : bool, default False
+        Whether `thresholds` and `targets` are offsets from the mean utilization of the nodes.
+    number_of_nodes : int, default 0
+        The utilization strategies act only if more than this many nodes are underutilized.
+    period : str or float, default "5m"
+        Time between rounds, as a duration or in seconds.
+    max_per_node : int, optional
+        Maximum evictions per node in one round. Unlimited by default.
+    max_per_namespace : int, optional
+        Maximum evictions per namespace in one round. Unlimited by default.
+    max_total : int, optional
+        Maximum evictions in one round. Unlimited by default.
+    evict_bare_pods : bool, default False
+        Whether pods without a workload may be evicted.
+    name : str, default "descheduler"
+        Name used in error messages.
+
+    Raises
+    ------
+    InputError
+        If a value is invalid. The message names the parameter and the value.
+    UnknownName
+        If a strategy is not supported.
     """
 
     strategies: Sequence[str] = ("LowNodeUtilization",)
@@ -52,20 +78,23 @@ class Descheduler:
     def __post_init__(self) -> None:
         check_kinds(self, f"{self}")
         if not listed(self.strategies, f"{self}: strategies", f"some of {', '.join(STRATEGIES)}"):
-            raise InputError(f"{self}: no strategies; wanted some of {', '.join(STRATEGIES)}")
+            raise InputError(f"{self}: no strategies; expected one or more of {', '.join(STRATEGIES)}")
         for name in self.strategies:
             if name not in STRATEGIES:
                 raise UnknownName("strategy", name, STRATEGIES, f"In {self}.")
         duration_ns(self.period, f"{self}: period", least_ns=1)
         if not self.thresholds:
-            raise InputError(f"{self}: no thresholds, so every node were underused; wanted some such as {_LOW}")
+            raise InputError(f"{self}: no thresholds, so every node would be underutilized; expected, e.g., {_LOW}")
         for key in ("thresholds", "targets"):
             for resource, value in getattr(self, key).items():
                 if not isinstance(value, int | float) or not 0 <= value <= 100:
-                    raise InputError(f"{self}: {key}, {resource}={value!r}; wanted per cent from 0 to 100")
+                    raise InputError(f"{self}: {key}, {resource}={value!r}; expected a percentage from 0 to 100")
         if "LowNodeUtilization" in self.strategies:
             if set(self.thresholds) != set(self.targets):
-                raise InputError(f"{self}: thresholds name {sorted(self.thresholds)}, targets {sorted(self.targets)}")
+                raise InputError(
+                    f"{self}: thresholds name {sorted(self.thresholds)}, targets {sorted(self.targets)}; "
+                    "expected the same resources in both"
+                )
             for name, value in self.thresholds.items():
                 if not self.deviation and value > self.targets[name]:
                     above = f"is above its target {self.targets[name]!r}"
@@ -80,7 +109,23 @@ class Descheduler:
         return f"descheduler {self.name!r}"
 
     def build(self, world: World) -> ControllerPort:
-        """The loop."""
+        """Create the descheduler controller for a run.
+
+        Parameters
+        ----------
+        world : World
+            The simulation's runtime state.
+
+        Returns
+        -------
+        ControllerPort
+            The controller.
+
+        Raises
+        ------
+        UnknownName
+            If `thresholds` names a resource that the cluster does not have.
+        """
         evictor, budgets = evicting(world)
         schema = world.state.schema
         for name in self.thresholds:

@@ -1,4 +1,4 @@
-"""Drains that are planned: maintenance that empties nodes at a given time, and gives them back."""
+"""Scheduled maintenance, which drains nodes at given times and optionally uncordons them later."""
 
 from __future__ import annotations
 
@@ -18,9 +18,25 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, kw_only=True)
 class Drain:
-    """A node is drained at a time, and uncordoned a while later.
+    """A scheduled node drain, which respects disruption budgets.
 
-    uncordon : how long after its beginning; None for never
+    All parameters are keyword-only.
+
+    Parameters
+    ----------
+    node : str
+        Name of the node.
+    at : str or float
+        When the drain begins, as a duration from the start of the run such as "2h", or in seconds.
+    uncordon : str or float, optional
+        Time from the beginning of the drain until the node is uncordoned. By default it stays cordoned.
+    reason : str, default "maintenance"
+        Reason recorded in the healing events.
+
+    Raises
+    ------
+    InputError
+        If a duration is invalid.
     """
 
     node: str
@@ -35,7 +51,7 @@ class Drain:
 
 
 class Drains:
-    """Begins each drain when its time comes."""
+    """Controller that starts each drain, and uncordons its node, at the scheduled times."""
 
     name = "drains"
     rank: int = Rank.HEALING

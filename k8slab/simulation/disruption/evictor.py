@@ -1,4 +1,4 @@
-"""The one evictor of a run: whoever has pods go shares it, and the budgets it asks."""
+"""The evictor and disruption budgets that all controllers of a run share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from k8slab.simulation.runtime.world import World
 
 
 def evicting(world: World) -> tuple[Evictor, DisruptionBudgets]:
-    """The run's evictor and its budgets; one with the cluster's own budgets is added where nobody heals."""
+    """Return the run's evictor and budgets, first creating them from the cluster's budgets if needed."""
     if "evictor" not in world.parts:
         budgets = budgets_of(world)
         evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=lambda rows: staying_pods(world, rows))
@@ -25,13 +25,13 @@ def evicting(world: World) -> tuple[Evictor, DisruptionBudgets]:
 
 
 def end_those_leaving(world: World) -> None:
-    """Let pods go that are being deleted when the run begins; nobody in it told them to."""
+    """Schedule the removal of pods that are already terminating when the run begins."""
     if world.state.pod_leaving.any():
         evicting(world)[0].take_over(world.clock.now())
 
 
 def budgets_of(world: World, given: Sequence[Budget] = ()) -> DisruptionBudgets:
-    """The budgets given and the cluster's own; one given stands in place of the cluster's of its name."""
+    """Combine `overrides` with the cluster's budgets, replacing those with the same namespace and name."""
     names = {(budget.namespace, budget.name) for budget in given}
     own = [
         Budget(f"{one.namespace}/{one.name}", one.spec, one.namespace, one.selector)
@@ -42,16 +42,16 @@ def budgets_of(world: World, given: Sequence[Budget] = ()) -> DisruptionBudgets:
 
 
 def daemon_pods(world: World, rows: Ints) -> np.ndarray:
-    """bool[n]: the pods of this run's daemon sets."""
+    """Return bool[n]: whether each pod belongs to one of the run's DaemonSets."""
     return pods_of_kind(world, "DaemonSet", rows)
 
 
 def pods_of_kind(world: World, kind: str, rows: Ints) -> np.ndarray:
-    """bool[n]: the pods of this run's workloads of a kind."""
+    """Return bool[n]: whether each pod belongs to one of the run's workloads of this kind."""
     owners = world.state.pod_owner[rows].tolist()
     return np.array([owner >= 0 and world.workloads.spec(owner).kind == kind for owner in owners], dtype=np.bool_)
 
 
 def staying_pods(world: World, rows: Ints) -> np.ndarray:
-    """bool[n]: pods that go with their node: of daemon sets, be they this run's or the cluster's own, and static."""
+    """Return bool[n]: pods tied to their node, which are static pods and simulated or imported DaemonSet pods."""
     return np.asarray(daemon_pods(world, rows) | of_nodes(world.state.pod_specs(rows)))

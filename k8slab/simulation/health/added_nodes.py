@@ -1,4 +1,7 @@
-"""What befalls nodes that join a run: the same as the others, each from streams of its own, named after it."""
+"""Faults of nodes that are added during a run.
+
+They are subject to the same faults as the initial nodes. Each draws from random streams named after the node.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, L
 
 @dataclass(frozen=True)
 class Newcomer:
-    """A node that joins.
+    """A node that is added during a run.
 
-    neighbours : label -> (row, name) of the nodes there now, itself not among them, that have its value of a label
+    neighbors : label -> (row, name) of the other existing nodes that have the same value of that label
     """
 
     row: int
@@ -41,14 +44,14 @@ class Newcomer:
 
     @cached_property
     def alone(self) -> FaultTargets:
-        """A cluster of this node and no other."""
+        """Fault targets that consist of only this node."""
         first = np.zeros(1, dtype=np.int32)
         return FaultTargets(Names([self.name]), {key: Codes(first, (value,)) for key, value in self.labels.items()})
 
 
 @dataclass(frozen=True)
 class Beginning:
-    """What a fault did to the nodes that a run began with. drawn : its own alone"""
+    """The initial nodes of a run, and the faults that one specification drew for them."""
 
     targets: FaultTargets
     drawn: FaultTimes
@@ -60,11 +63,11 @@ Draw: TypeAlias = Callable[[Newcomer], FaultTimes]
 
 
 def drawing_for(fault: Fault, beginning: Beginning) -> Draw:
-    """How a fault strikes the nodes that join, one after another; its times may be of their neighbours too.
+    """Return a function that draws this fault for each added node. Its result may include neighbors.
 
-    A group's failures are those of its other nodes, whatever a fault's `values` leave. A fault that
-    names its nodes strikes nobody else. All others do to the newcomer what they would do to a
-    cluster of it alone, from the instant it joins.
+    An added node shares the outages of its group, if the fault's `values` include that group. A fault that names its
+    nodes does not affect added nodes. Any other fault is drawn as for a single-node cluster that starts when the node
+    is added.
     """
     if isinstance(fault, CorrelatedFailures):
         return _Correlated(fault, beginning).draw
@@ -94,7 +97,7 @@ def _with_its_group(fault: GroupFailures, beginning: Beginning, node: Newcomer) 
     if len(known):
         found = beginning.drawn.take(beginning.drawn.node_row == known[0])
     else:
-        # A group that wasn't there at first: from its name, so that all who join it go down together.
+        # Seed a new group from its name, so that all nodes added to it fail together.
         rng = beginning.streams.generator(f"faults/{fault.name}/{fault.label}={value}")
         group = FaultTargets(Names([node.name]), {fault.label: Codes.of([value])})
         found = replace(fault, values=()).draw(group, beginning.until_ns, rng)
@@ -112,7 +115,7 @@ def _listed(fault: ListedFailures, node: Newcomer) -> FaultTimes:
 
 
 def _from(found: FaultTimes, node: Newcomer) -> FaultTimes:
-    """What is left of these when a node joins, as its own: it comes into an outage that lasts."""
+    """Assign faults to the node, clipped to the time it is added. It can join an outage in progress."""
     found = found.take(found.end_ns > node.at_ns)
     if not len(found.start_ns):
         return found
@@ -124,9 +127,9 @@ def _from(found: FaultTimes, node: Newcomer) -> FaultTimes:
 
 @dataclass
 class _Correlated:
-    """First failures take neighbours along: newcomers follow those of their group, and have their own.
+    """Correlated failures of added nodes, which both follow their neighbors' failures and cause their own.
 
-    cases : value of the label -> [(who was struck, when)], of the beginning and of those that joined since
+    primary_failures : label value -> [(node name, failure times)], for initial and added nodes
     """
 
     fault: CorrelatedFailures
@@ -139,7 +142,7 @@ class _Correlated:
         at, struck = self.fault.strikes(targets, self.beginning.until_ns, rng)
         for row in np.unique(struck).tolist():
             value = targets.labels[label][row]
-            assert value is not None, f"node row {row} was struck and has no label {label!r}"
+            assert value is not None, f"node row {row} failed but has no label {label!r}"
             self.cases.setdefault(value, []).append((targets.names[row], at[struck == row]))
 
     def draw(self, node: Newcomer) -> FaultTimes:
@@ -151,7 +154,7 @@ class _Correlated:
         strikes = node.at_ns + arrivals(1 / self.fault.ns("mtbf"), until, rng)
         parts = [self._down(strikes, node.row, rng)]
         cases = self.cases.setdefault(value, [])
-        # Whether a node follows another is drawn for the two of them: who else is there changes nothing.
+        # Use one stream per pair of nodes, so that the draw does not depend on which other nodes exist.
         for other, at in cases:
             parts.append(self._follow(at[at >= node.at_ns], node.row, f"{other}/{node.name}"))
         for row, name in node.neighbours(self.fault.label) if len(strikes) else ():

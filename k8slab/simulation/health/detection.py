@@ -1,4 +1,4 @@
-"""How good a failure detector was: what it suspected against what was really down."""
+"""Quality metrics for failure detectors, which compare suspicions with actual outages."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False)
 class Detection:
-    """One detector's suspicions beside the truth.
+    """One detector's suspicions, matched against the actual outages.
 
-    down_*     : int64[F] each  outages: node, from when to when
-    suspicions : its own
-    found_ns   : int64[F]  when each outage was suspected first, NEVER for one that was missed
-    right      : bool[S]   whether the node was down at some time while it was suspected
+    down_*      : int64[F] each  node, start and end of each outage
+    suspicions  : the detector's suspicions
+    detected_ns : int64[F]  when each outage was first suspected; NEVER if it was missed
+    correct     : bool[S]   whether each suspicion overlaps an outage
     """
 
     down_node: Ints
@@ -40,27 +40,27 @@ class Detection:
 
     @property
     def delay_s(self) -> npt.NDArray[np.float64]:
-        """float64[F]: from an outage's beginning to its suspicion; missing for one that was missed.
+        """float64[F]: seconds from the start of each outage to its detection; NaN if it was missed.
 
-        An outage that began while its node was suspected wrongly counts as found at once.
+        An outage that begins during a false suspicion has a delay of 0.
         """
         delay = (self.found_ns - self.down_start_ns) / SECOND_NS
         return np.where(self.found_ns == NEVER, np.nan, delay)
 
     def wrong_s(self) -> float:
-        """How long nodes were suspected that were up, in node seconds."""
+        """Return the total time for which nodes were suspected while up, in node-seconds."""
         suspected = (self.suspicions.end_ns - self.suspicions.start_ns).sum()
         both = _overlap(self)
         return float((suspected - both) / SECOND_NS)
 
     def scores(self) -> dict[str, float]:
-        """Counts, precision and recall, and how the delays are spread.
+        """Return counts, precision, recall and statistics of the detection delay.
 
-        precision : of its suspicions, the share that was right; missing where it had none
-        recall    : of the outages, the share that it found; missing where there were none
+        precision : fraction of suspicions that were correct; NaN if there were none
+        recall    : fraction of outages that were detected; NaN if there were none
 
-        After Chen, Toueg, Aguilera, "On the quality of service of failure detectors" (IEEE Transactions
-        on Computers 51, 2002): detection time, mistakes, and how long mistakes last.
+        Detection time, mistake count and mistake duration follow Chen, Toueg and Aguilera, "On the quality of service
+        of failure detectors" (IEEE Transactions on Computers 51, 2002).
         """
         delay = self.delay_s[~np.isnan(self.delay_s)]
         outages, suspicions = len(self.found_ns), len(self.right)
@@ -85,7 +85,7 @@ class Detection:
 
 
 def detect(world: World, detector: FailureDetector) -> Detection:
-    """What a detector makes of a run's heartbeats, whether it acted in it or not."""
+    """Evaluate a detector on a run's heartbeats, whether or not the run used it."""
     lives = world.parts["lives"]
     down, until = lives.faults.only(DOWN), np.minimum(removed_ns(world), world.clock.now())
     node, start, end = merged(down.node_row, down.start_ns, np.minimum(down.end_ns, until[down.node_row]))
@@ -95,7 +95,7 @@ def detect(world: World, detector: FailureDetector) -> Detection:
 
 
 def judge(down_node: Ints, down_start_ns: Ints, down_end_ns: Ints, suspicions: Suspicions) -> Detection:
-    """Set suspicions against outages. Both are apart on each node, and sorted by node and time."""
+    """Match suspicions with outages. Each must be disjoint per node, and sorted by node and time."""
     found = np.full(len(down_node), NEVER)
     right = np.zeros(len(suspicions.node_rows), dtype=np.bool_)
     first = np.searchsorted(suspicions.node_rows, down_node, side="left")
@@ -110,13 +110,13 @@ def judge(down_node: Ints, down_start_ns: Ints, down_end_ns: Ints, suspicions: S
 
 
 def all_detectors(world: World) -> Mapping[str, FailureDetector]:
-    """The detector that acted, by its kind's name, and those that only watched."""
+    """Return the run's active detector, under its class name, and the comparison detectors."""
     health = world.parts["health"]
     return {type(health.detector).__name__: health.detector, **health.compare}
 
 
 def _until(suspicions: Suspicions, until_ns: Ints) -> Suspicions:
-    """Those that began before their node was taken away, or the run ended; it may have been interrupted."""
+    """Clip suspicions to each node's removal or the end of the run, which may have been interrupted."""
     until = until_ns[suspicions.node_rows]
     begun = suspicions.start_ns < until
     ends = np.minimum(suspicions.end_ns, until)[begun]
@@ -124,7 +124,7 @@ def _until(suspicions: Suspicions, until_ns: Ints) -> Suspicions:
 
 
 def _overlap(detection: Detection) -> int:
-    """Nanoseconds in which nodes were both down and suspected."""
+    """Return the total nanoseconds in which nodes were both down and suspected."""
     edges = {
         "suspected": (detection.suspicions.node_rows, detection.suspicions.start_ns, detection.suspicions.end_ns),
         "down": (detection.down_node, detection.down_start_ns, detection.down_end_ns),
@@ -141,14 +141,14 @@ def _overlap(detection: Detection) -> int:
 
 @dataclass(frozen=True, eq=False)
 class Repairs:
-    """What taints did to pods, and whether their node was really down.
+    """Taint-based evictions and their cost.
 
-    evicted_ns : int64[E]   when each pod was evicted
-    pod_rows   : int64[E]
-    for_nothing: bool[E]    its node was up
-    lost_ns    : int64[E]   from then until it, or the pod that its workload made for it, could be ready again:
-                            until it was bound and had started up; until the run's end if it never was
-    ran_ns     : int64[E]   how long its container had run: work that a job does again
+    evicted_ns  : int64[E]  when each pod was evicted
+    pod_rows    : int64[E]
+    unnecessary : bool[E]   the node was actually up
+    lost_ns     : int64[E]  time until the pod or its replacement was bound and had started up, or until the
+                            end of the run
+    ran_ns      : int64[E]  how long its container had run, which is work that a Job must repeat
     """
 
     evicted_ns: Ints
@@ -158,7 +158,7 @@ class Repairs:
     ran_ns: Ints
 
     def costs(self) -> dict[str, float]:
-        """Pods moved, for nothing and in all, and the pod seconds lost by that."""
+        """Return the number of evictions and the pod-seconds lost, in total and for unnecessary evictions."""
         nothing = self.for_nothing
         return {
             "moved": len(nothing),
@@ -170,7 +170,7 @@ class Repairs:
 
 
 def repairs(world: World) -> Repairs:
-    """All evictions by taint in a run, in order."""
+    """Return all taint-based evictions of a run, in order."""
     told = world.sink.columns("healing")
     by_taint = np.array(
         [a == "evict" and r.startswith("taint ") for a, r in zip(told["action"], told["reason"], strict=True)],
@@ -193,7 +193,7 @@ def _was_down(world: World, nodes: Ints, at_ns: Ints) -> npt.NDArray[np.bool_]:
 
 
 def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_ns: Ints, pods: Ints) -> Ints:
-    """The pod that each one's workload made in that instant, itself for a bare pod, -1 where there is none."""
+    """Return each pod's replacement from the same time step: the pod itself if it is bare, or -1 if none."""
     from k8slab.state import VERBS
 
     added = journal["verb"] == VERBS.index("POD_ADDED")

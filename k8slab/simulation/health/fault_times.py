@@ -1,6 +1,6 @@
-"""What goes wrong and when, as columns: sorted instants, and the renewal processes that draw them.
+"""Columnar storage of node faults, and the random processes that generate them.
 
-A fault in the making is a row, not an object: millions cost no Python object each.
+Each fault is an array row, so millions of faults need no Python objects.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from k8slab.domain.columns import Codes, Names
 from k8slab.errors import UnknownName
 from k8slab.limits import FAULTS
 
-# What a fault does to a node while it lasts. A column `effect` holds the index.
+# The effect of a fault on a node. An `effect` column holds indices into this tuple.
 EFFECTS: Final = ("down", "silent", "late", "slow")
-DOWN: Final = EFFECTS.index("down")  # nothing on it runs and no heartbeat leaves it
-SILENT: Final = EFFECTS.index("silent")  # its heartbeats are lost, all else is well
+DOWN: Final = EFFECTS.index("down")  # its pods stop, and it sends no heartbeats
+SILENT: Final = EFFECTS.index("silent")  # its heartbeats are lost, but it is otherwise healthy
 LATE: Final = EFFECTS.index("late")  # its heartbeats arrive `value` ns late
-SLOW: Final = EFFECTS.index("slow")  # all it does takes `value` times as long
+SLOW: Final = EFFECTS.index("slow")  # its heartbeats and probes take `value` times as long
 
 
 class FaultTimes(NamedTuple):
-    """Faults of nodes, by start and then by node.
+    """Node faults, sorted by start and then by node.
 
     start_ns    : int64[F]
-    effect      : int8[F]     code into EFFECTS
+    effect      : int8[F]     index into EFFECTS
     node_row    : int64[F]
-    duration_ns : int64[F]    above 0
-    value       : float64[F]  of a late one its delay in ns, of a slow one its factor; else 0
-    source      : int16[F]    which of the faults that were asked for
+    duration_ns : int64[F]    positive
+    value       : float64[F]  the delay in ns for LATE, the factor for SLOW, otherwise 0
+    source      : int16[F]    index of the fault specification that produced the row
     """
 
     start_ns: Ints
@@ -46,15 +46,15 @@ class FaultTimes(NamedTuple):
 
     @property
     def end_ns(self) -> Ints:
-        """int64[F]: the first instant at which each is over."""
+        """int64[F]: the exclusive end of each fault."""
         return self.start_ns + self.duration_ns
 
     def only(self, effect: int) -> FaultTimes:
-        """Those of one effect."""
+        """Return the faults with this effect."""
         return self.take(self.effect == effect)
 
     def take(self, which: npt.NDArray[np.bool_] | Ints) -> FaultTimes:
-        """Those rows, in this order."""
+        """Return the rows selected by a mask or an index array."""
         columns: Any = [column[which] for column in self]
         return FaultTimes(*columns)
 
@@ -65,9 +65,9 @@ NO_FAULTS: Final = FaultTimes(_NONE, _NONE.astype(np.int8), _NONE, _NONE, np.zer
 
 @dataclass(frozen=True)
 class FaultTargets:
-    """What faults can befall: the nodes of a run by row.
+    """The nodes that faults can affect, by row.
 
-    labels : key -> Codes[str]
+    labels        : key -> Codes[str]
     launch_labels : key -> the values on nodes that an autoscaler can launch later
     """
 
@@ -76,7 +76,7 @@ class FaultTargets:
     launch_labels: Mapping[str, Set[str]] = field(default_factory=dict)
 
     def rows(self, names: Iterable[str]) -> Ints:
-        """int64[]: these nodes, all if none is named; UnknownName for one that isn't there."""
+        """Return the rows of the named nodes, or all rows if `names` is empty. Raises UnknownName."""
         wanted = list(names)
         if not wanted:
             return np.arange(len(self.names))
@@ -87,7 +87,7 @@ class FaultTargets:
         return np.array(found, dtype=np.int64)
 
     def groups(self, label: str, wanted: Iterable[str] = ()) -> list[Ints]:
-        """The nodes of each value of a label (of those wanted, or of all); UnknownName for a label or value."""
+        """Return the node rows for each selected value of a label (default: all). Raises UnknownName."""
         if label not in self.labels and label not in self.launch_labels:
             raise UnknownName("node label", label, {*self.labels, *self.launch_labels})
         column = self.labels.get(label, Codes.none(len(self.names)))
@@ -101,20 +101,20 @@ class FaultTargets:
 
 @dataclass(frozen=True)
 class Weibull:
-    """Lengths of time whose mean is `mean_ns`: shape 1 is exponential, below 1 many are short and a few very long.
+    """Weibull distribution of durations with mean `mean_ns`.
 
-    shape : 0 stands for lengths that are all the same
+    shape : 1 is exponential; below 1, most durations are short and a few are very long; 0 means constant
     """
 
     mean_ns: float
     shape: float = 1.0
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count], each at least 1 ns."""
+        """Return int64[count] durations of at least 1 ns."""
         if self.shape == 0:
             return np.full(count, max(1, round(self.mean_ns)), dtype=np.int64)
         scale = self.mean_ns / gamma(1 + 1 / self.shape)
-        # Beyond a thousand years nothing is simulated, and int64 ends after 292.
+        # Clip to avoid overflow: int64 nanoseconds cover only 292 years.
         drawn = np.minimum(scale * rng.weibull(self.shape, count), 2.0**62)
         return np.maximum(drawn, 1).astype(np.int64)
 
@@ -122,9 +122,10 @@ class Weibull:
 def renewals(
     count: int, between: Weibull, lasting: Weibull, until_ns: int, rng: np.random.Generator
 ) -> tuple[Ints, Ints, Ints]:
-    """(which, start, duration) int64[F]: things that fail, last a while, and begin anew, each as good as new at 0.
+    """Draw `count` alternating renewal processes. Return (process, start, duration), each int64[F].
 
-    As many rounds of draws as the one that fails most often fails; what starts at `until_ns` or later is left out.
+    Every process starts with a fresh uptime at 0. Each vectorized round draws one more failure per process, so the
+    number of rounds is the largest failure count. Failures that start at or after `until_ns` are omitted.
     """
     FAULTS.check(count * (until_ns / max(between.mean_ns + lasting.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
@@ -144,7 +145,7 @@ def renewals(
 
 
 def arrivals(rate_per_ns: float, until_ns: int, rng: np.random.Generator) -> Ints:
-    """int64[A], ascending: the instants of a Poisson process from 0 until `until_ns`."""
+    """Return int64[A], ascending: the event times of a Poisson process on [0, `until_ns`)."""
     FAULTS.check(rate_per_ns * until_ns, "expected faults in the run")
     count = int(rng.poisson(rate_per_ns * until_ns))
     return np.sort(rng.integers(0, until_ns, count)) if count else np.zeros(0, dtype=np.int64)
@@ -157,7 +158,7 @@ def fault_times(
     duration_ns: Ints,
     value: Floats | float = 0.0,
 ) -> FaultTimes:
-    """Faults of one effect, unsorted."""
+    """Build unsorted faults that all have the same effect."""
     count = len(start_ns)
     if not count:
         return NO_FAULTS
@@ -172,7 +173,7 @@ def fault_times(
 
 
 def together(parts: Iterable[FaultTimes]) -> FaultTimes:
-    """All of them in order: by start, node and effect; `source` says from which part each is."""
+    """Concatenate faults and sort them by start, node and effect. `source` is set to the part's index."""
     given = [part._replace(source=np.full(len(part.start_ns), s, dtype=np.int16)) for s, part in enumerate(parts)]
     if not given:
         return NO_FAULTS
@@ -181,9 +182,9 @@ def together(parts: Iterable[FaultTimes]) -> FaultTimes:
 
 
 def merged(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints, Ints, Ints]:
-    """(node, start, end) of the times at which at least one of these intervals lasts, by node and then by start.
+    """Return the union of each node's intervals as (node, start, end), sorted by node and start.
 
-    Intervals that touch are one.
+    Intervals that touch are merged.
 
     >>> [column.tolist() for column in merged(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5]))]
     [[0, 1], [0, 2], [1, 9]]
@@ -198,7 +199,7 @@ def merged(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints, Ints, In
 
 
 def clustered(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
-    """int64[F]: which of the intervals that `merged` gives each of these is a part of.
+    """Return int64[F]: for each interval, the index of the result of `merge_intervals` that contains it.
 
     >>> clustered(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5])).tolist()
     [1, 0, 1]
@@ -212,14 +213,14 @@ def clustered(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
 
 
 def _apart(node: Ints, start: Ints, end: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
-    """bool[F] where a merged interval begins, and int64[F] how far it reaches so far; by node and start."""
+    """Return (starts a merged interval: bool[F], latest end so far: int64[F]) for input sorted by node and start."""
     reach = _reach(node, end)
     return np.append(True, (node[1:] != node[:-1]) | (start[1:] > reach[:-1])), reach
 
 
 def _reach(node: Ints, end: Ints) -> Ints:
-    """The latest end so far among the intervals of the same node; nodes ascending."""
-    # One running maximum for all nodes: ranks instead of times, so that a node's lie above those before it.
+    """Return the running maximum of `end` within each node. `node` must be ascending."""
+    # Use ranks instead of times, so that each node's values exceed the previous node's and one accumulate suffices.
     by_end = np.lexsort((end, node))
     rank = np.empty(len(end), dtype=np.int64)
     rank[by_end] = np.arange(len(end))

@@ -1,7 +1,8 @@
-"""Faults as data: what may go wrong, how often and for how long; each draws from a stream of its own.
+"""Fault specifications: what fails, how often and for how long.
 
-Times are "30d", "10m", "1.5h", or numbers of seconds. `kind` is the name in a scenario's
-[[faults]] table; the other fields are that table's keys.
+Each fault draws from its own random stream. Durations are strings such as "30d", "10m" or "1.5h", or numbers of
+seconds. `kind` is the fault's name in a scenario's ``[[faults]]`` table, and the fields are that table's keys.
+All parameters are keyword-only, and invalid values raise InputError.
 """
 
 from __future__ import annotations
@@ -39,12 +40,25 @@ Range: TypeAlias = Duration | Sequence[Duration]
 
 @dataclass(frozen=True, kw_only=True)
 class NodeFailures(Fault):
-    """Nodes go down one by one, each by its own renewal process, and come back.
+    """Independent node outages. Each node fails and recovers by its own renewal process.
 
-    mtbf, shape          : mean time that a node stays up, and its Weibull shape: 1 is exponential,
-                           below 1 failures come in clusters, above 1 they are regular
-    repair, repair_shape : the same of the time that it is down; shape 0 is always the mean
-    nodes                : names; none are all
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean uptime of a node between outages, as a duration such as "30d" or in seconds.
+    repair : str or float, default "10m"
+        Mean duration of an outage.
+    shape : float, default 1.0
+        Weibull shape of the uptime, from 0.05 to 100, or 0 for a constant. At 1 the uptime is exponential; below 1
+        failures cluster, and above 1 they are more regular.
+    repair_shape : float, default 1.0
+        Weibull shape of the outage duration; 0 makes it constant.
+    nodes : sequence of str, default ()
+        Names of the affected nodes. Empty means all nodes.
+    name : str, default "node"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "node"
@@ -67,11 +81,26 @@ class NodeFailures(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class GroupFailures(Fault):
-    """All nodes that have one value of a label go down at once, and come back at once.
+    """Outages in which all nodes with the same value of a label fail and recover together.
 
-    mtbf   : mean time that one group stays up
-    label  : what makes a group
-    values : which groups; none are all
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean uptime of one group between outages, as a duration such as "30d" or in seconds.
+    label : str
+        Node label whose values define the groups.
+    repair : str or float, default "1h"
+        Mean duration of an outage.
+    shape : float, default 1.0
+        Weibull shape of the uptime: 1 is exponential and 0 is constant.
+    repair_shape : float, default 1.0
+        Weibull shape of the outage duration.
+    values : sequence of str, default ()
+        Label values of the affected groups. Empty means all groups.
+    name : str, default "group"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "group"
@@ -95,7 +124,27 @@ class GroupFailures(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class RackFailures(GroupFailures):
-    """Whole racks go down: GroupFailures by the label `rack`."""
+    """Outages in which all nodes of a rack fail and recover together.
+
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean uptime of one rack between outages, as a duration such as "30d" or in seconds.
+    label : str, default "rack"
+        Node label that identifies the rack.
+    repair : str or float, default "1h"
+        Mean duration of an outage.
+    shape : float, default 1.0
+        Weibull shape of the uptime: 1 is exponential and 0 is constant.
+    repair_shape : float, default 1.0
+        Weibull shape of the outage duration.
+    values : sequence of str, default ()
+        Names of the affected racks. Empty means all racks.
+    name : str, default "rack"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+    """
 
     kind: ClassVar[str] = "rack"
     label: str = "rack"
@@ -103,7 +152,27 @@ class RackFailures(GroupFailures):
 
 @dataclass(frozen=True, kw_only=True)
 class ZoneFailures(GroupFailures):
-    """Whole zones go down: GroupFailures by the zone's label."""
+    """Outages in which all nodes of a zone fail and recover together.
+
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean uptime of one zone between outages, as a duration such as "30d" or in seconds.
+    label : str, default "topology.kubernetes.io/zone"
+        Node label that identifies the zone.
+    repair : str or float, default "1h"
+        Mean duration of an outage.
+    shape : float, default 1.0
+        Weibull shape of the uptime: 1 is exponential and 0 is constant.
+    repair_shape : float, default 1.0
+        Weibull shape of the outage duration.
+    values : sequence of str, default ()
+        Names of the affected zones. Empty means all zones.
+    name : str, default "zone"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+    """
 
     kind: ClassVar[str] = "zone"
     label: str = ZONE
@@ -111,12 +180,26 @@ class ZoneFailures(GroupFailures):
 
 @dataclass(frozen=True, kw_only=True)
 class CorrelatedFailures(Fault):
-    """A node goes down and takes some of its neighbours with it, a little later.
+    """Node outages that spread to some neighboring nodes after a short delay.
 
-    mtbf        : mean time between such first failures of one node
-    label       : nodes with the same value are neighbours
-    probability : that a neighbour follows
-    lag         : mean time until it does, exponential
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean time between primary failures of one node, as a duration such as "30d" or in seconds.
+    label : str, default "rack"
+        Nodes with the same value of this label are neighbors.
+    probability : float, default 0.2
+        Probability that each neighbor also fails.
+    lag : str or float, default "30s"
+        Mean of the exponential delay until a neighbor fails.
+    repair : str or float, default "10m"
+        Mean duration of an outage.
+    repair_shape : float, default 1.0
+        Weibull shape of the outage duration: 1 is exponential and 0 is constant.
+    name : str, default "correlated"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "correlated"
@@ -145,7 +228,7 @@ class CorrelatedFailures(Fault):
         return found.take(found.start_ns < until_ns)
 
     def strikes(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> tuple[Ints, Ints]:
-        """(when, node) int64[A]: the first failures, by time."""
+        """Draw the primary failures. Return (time in ns, node row), each int64[A], by time."""
         nodes = np.concatenate([*targets.groups(self.label), np.zeros(0, dtype=np.int64)])
         at = arrivals(len(nodes) / self.ns("mtbf"), until_ns, rng)
         return at, nodes[rng.integers(0, len(nodes), len(at))] if len(at) else nodes[:0]
@@ -153,11 +236,24 @@ class CorrelatedFailures(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class ListedFailures(Fault):
-    """Exactly these: mappings with `at` and `duration`, and either `node`, or `label` and `value`.
+    """An explicit list of node faults.
 
-    `effect` is down (the default), silent, late or slow; of the last two `amount` says how late, or
-    how many times slower.
+    Parameters
+    ----------
+    events : sequence of mapping
+        One mapping per fault, with these keys:
 
+        - ``at``, ``duration``: start time and length, as durations such as "10m" or in seconds.
+        - ``node``, or ``label`` and ``value``: the affected node, or all nodes with that label value.
+        - ``effect``: "down" (the default), "silent" (heartbeats are lost), "late" or "slow".
+        - ``amount``: the heartbeat delay for "late", or the slowdown factor for "slow".
+    name : str, default "list"
+        Name of the fault in frames; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+
+    Examples
+    --------
     >>> ListedFailures(events=[{"at": "1h", "duration": "10m", "node": "node-3"}]).kind
     'list'
     """
@@ -181,16 +277,16 @@ class ListedFailures(Fault):
         return found.take(found.start_ns < until_ns)
 
     def event(self, number: int) -> tuple[int, int, int, float]:
-        """(at, duration, effect, value) of one of them."""
+        """Validate ``events[number]`` and return (start in ns, duration in ns, effect code, amount)."""
         event, where = self.events[number], f"fault {self.name!r}, events[{number}]"
         for key in event:
             if key not in self._KEYS:
                 raise UnknownName("key", key, self._KEYS, f"in {where}.")
         for key in ("at", "duration"):
             if key not in event:
-                raise InputError(f"{where}: no {key!r}; wanted a time such as '10m'")
+                raise InputError(f"{where}: missing {key!r}; expected a time such as '10m'")
         if ("node" in event) == ("label" in event) or ("label" in event) != ("value" in event):
-            raise InputError(f"{where}: {dict(event)}; wanted either a node, or a label and its value")
+            raise InputError(f"{where}: {dict(event)}; expected either a node, or a label and its value")
         effect = event.get("effect", "down")
         if effect not in EFFECTS:
             raise UnknownName("effect", effect, EFFECTS, f"in {where}.")
@@ -202,7 +298,7 @@ class ListedFailures(Fault):
     @staticmethod
     def _amount(event: Mapping[str, Any], effect: int, where: str) -> float:
         if (effect in (LATE, SLOW)) != ("amount" in event):
-            raise InputError(f"{where}: effects 'late' (how long) and 'slow' (a factor) want an amount, and they alone")
+            raise InputError(f"{where}: 'late' (a delay) and 'slow' (a factor) need an amount; other effects take none")
         if effect == LATE:
             return duration_ns(event["amount"], f"{where}, amount")
         return factor_of(event["amount"], f"{where}, amount") if effect == SLOW else 0.0
@@ -216,11 +312,26 @@ class ListedFailures(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class FlappingHeartbeats(Fault):
-    """Nodes whose heartbeats come and go for a while, though nothing else is wrong with them.
+    """Episodes in which the heartbeats of an otherwise healthy node stop and resume repeatedly.
 
-    mtbf     : mean time between such spells of one node, exponential
-    duration : of a spell, exponential
-    lost, heard : mean of the times within a spell in which heartbeats are lost, and come; exponential
+    All durations are means of exponential distributions, given as strings such as "10m" or in seconds.
+
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean time between episodes on one node.
+    duration : str or float, default "10m"
+        Mean length of an episode.
+    lost : str or float, default "60s"
+        Mean length of each interval within an episode in which heartbeats are lost.
+    heard : str or float, default "30s"
+        Mean length of each interval within an episode in which heartbeats arrive.
+    nodes : sequence of str, default ()
+        Names of the affected nodes. Empty means all nodes.
+    name : str, default "flapping"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "flapping"
@@ -252,9 +363,22 @@ class FlappingHeartbeats(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class SlowNodes(Fault):
-    """Nodes that are slow for a while: with their heartbeats, and with answers to probes; the pods' work goes on.
+    """Episodes in which a node's heartbeats and probe responses are slow. Its pods' work is not delayed.
 
-    factor : how many times as long; a least and a greatest, or one number
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean time between episodes on one node (exponential), as a duration such as "30d" or in seconds.
+    duration : str or float, default "30m"
+        Mean length of an episode (exponential).
+    factor : float or (float, float), default (2.0, 10.0)
+        Slowdown factor of at least 1, or the range from which it is drawn uniformly.
+    nodes : sequence of str, default ()
+        Names of the affected nodes. Empty means all nodes.
+    name : str, default "slow"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "slow"
@@ -277,19 +401,34 @@ class SlowNodes(Fault):
         given = self.factor
         ends = tuple(given) if isinstance(given, Sequence) else (given, given)
         if len(ends) != 2:
-            raise InputError(f"{self.where('factor')}: {given!r}; wanted a factor, or a least and a greatest")
+            raise InputError(f"{self.where('factor')}: {given!r}; expected a factor or a (min, max) pair")
         low, high = (factor_of(end, self.where("factor")) for end in ends)
         if low > high:
-            raise InputError(f"{self.where('factor')}: the least, {low:g}, is above the greatest, {high:g}")
+            raise InputError(f"{self.where('factor')}: minimum {low:g} is above maximum {high:g}")
         return low, high
 
 
 @dataclass(frozen=True, kw_only=True)
 class LostHeartbeats(Fault):
-    """Each heartbeat is lost with a probability, independently of all others.
+    """Independent random loss of single heartbeats.
 
-    every : the heartbeats' interval. A window of that length holds one heartbeat, so windows at the
-            instants of a Poisson process of rate -ln(1 - p) / every lose each with probability p
+    Parameters
+    ----------
+    probability : float
+        Probability that a heartbeat is lost; at least 0 and less than 1.
+    every : str or float, default "10s"
+        The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
+    nodes : sequence of str, default ()
+        Names of the affected nodes. Empty means all nodes.
+    name : str, default "lost-heartbeats"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+
+    Notes
+    -----
+    A window of length `every` contains one heartbeat. Loss windows start at the times of a Poisson process with
+    rate ``-ln(1 - probability) / every``, so each heartbeat is lost with the given probability.
     """
 
     kind: ClassVar[str] = "lost-heartbeats"
@@ -309,7 +448,23 @@ class LostHeartbeats(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class LateHeartbeats(LostHeartbeats):
-    """Each heartbeat is late with a probability, by a delay that is uniform between two lengths of time."""
+    """Independent random delay of single heartbeats.
+
+    Parameters
+    ----------
+    probability : float
+        Probability that a heartbeat is delayed; at least 0 and less than 1.
+    every : str or float, default "10s"
+        The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
+    nodes : sequence of str, default ()
+        Names of the affected nodes. Empty means all nodes.
+    delay : duration or pair of durations, default ("5s", "60s")
+        The delay, or the range from which it is drawn uniformly.
+    name : str, default "late-heartbeats"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+    """
 
     kind: ClassVar[str] = "late-heartbeats"
     delay: Range = ("5s", "60s")
@@ -327,11 +482,22 @@ class LateHeartbeats(LostHeartbeats):
 
 @dataclass(frozen=True, kw_only=True)
 class PodCrashes(Fault):
-    """Containers exit by themselves, each after a time that is drawn anew at each start.
+    """Container crashes. The time to the next crash is drawn at each container start.
 
-    mtbf, shape : of the time that a container runs, Weibull
-    share       : of the pods that ever crash; which ones is drawn once
-    exit_code   : 0 counts as done under the restart policy OnFailure
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean time from a container's start to its crash, as a duration such as "12h" or in seconds.
+    shape : float, default 1.0
+        Weibull shape of that time: 1 is exponential and 0 is constant.
+    share : float, default 1.0
+        Fraction of pods that can crash. Each pod's membership is drawn once.
+    exit_code : int, default 1
+        Exit code of the container. Under the restart policy OnFailure, 0 counts as success.
+    name : str, default "pod-crash"
+        Name of the fault and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "pod-crash"
@@ -347,11 +513,19 @@ class PodCrashes(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class OomKills(Fault):
-    """Containers are killed when they use more memory than their limit.
+    """Out-of-memory kills of containers whose memory usage exceeds their limit.
 
-    limit_factor : a pod's limit as a multiple of its request
-    ramp         : how long after its start a container takes to use all that its pod will use; it
-                   grows evenly, so when it meets its limit is known when it starts
+    Parameters
+    ----------
+    limit_factor : float, default 1.0
+        A pod's memory limit as a multiple of its request; at least 1.
+    ramp : str or float, default "10m"
+        Time from a container's start until it reaches its full memory usage, as a duration or in seconds. Usage
+        grows linearly, so the time of the kill is known at the start.
+    name : str, default "oom"
+        Name of the fault; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "oom"
@@ -365,11 +539,22 @@ class OomKills(Fault):
 
 @dataclass(frozen=True, kw_only=True)
 class PodHangs(Fault):
-    """Applications stop answering, though their container runs; what notices that is a probe.
+    """Applications that stop responding while their container keeps running. Only probes detect this.
 
-    mtbf, shape : of the time from a container's start until it hangs, Weibull
-    duration    : how long it hangs unless it is restarted
-    share       : of the pods that ever hang
+    Parameters
+    ----------
+    mtbf : str or float
+        Mean time from a container's start until it hangs, as a duration such as "12h" or in seconds.
+    duration : str or float, default "1h"
+        How long the application hangs, unless its container is restarted.
+    shape : float, default 1.0
+        Weibull shape of the time until it hangs: 1 is exponential and 0 is constant.
+    share : float, default 1.0
+        Fraction of pods that can hang.
+    name : str, default "pod-hang"
+        Name of the fault and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
     """
 
     kind: ClassVar[str] = "pod-hang"
@@ -400,7 +585,7 @@ def _of_groups(groups: Sequence[Ints], which: Ints, start: Ints, duration: Ints,
 
 
 def _neighbourhoods(groups: Sequence[Ints], struck: Ints) -> tuple[Ints, Ints, Any]:
-    """Each case strikes a node: (case, node, whether that is it) of all nodes of its group."""
+    """Return (failure index, node, whether it is the primary) for each node in each failure's group."""
     nodes = np.concatenate(groups)
     size = np.array([len(group) for group in groups], dtype=np.int64)
     group_of, begin = np.repeat(np.arange(len(groups)), size), np.cumsum(size) - size

@@ -1,8 +1,9 @@
-"""When nodes' heartbeats arrive under faults, and so when a detector suspects whom: arithmetic, not events.
+"""Closed-form heartbeat arrival times under faults, and the suspicions that they cause.
 
-A healthy node beats every `interval_ns` at a phase of its own, and no detector that is worth the
-name ever doubts it; so only the neighbourhoods of faults are looked at: `memory` heartbeats
-before the first one, and as many after the last.
+Heartbeats are not simulated as events. A healthy node sends one every `interval_ns`, at its own phase. If a
+detector never suspects such a node, only a window around each fault must be evaluated, extending a little more
+than `memory` heartbeats to each side. The result equals that of evaluating every heartbeat, but the cost grows
+with the number of faults instead of the length of the run.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ from k8slab.errors import InputError
 from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, clustered, merged
 
 _PHASES: Final = 64
-# A node with more pieces to look at than this is looked at whole: a heartbeat costs less than a piece.
+# A node with more windows than this is evaluated in one piece, because each window has a fixed overhead.
 _PIECES: Final = 8
 
 
 class _Pace(NamedTuple):
-    """From `start_ns` on, until the next pace: heartbeats at `first_ns` and every `interval_ns`; none if that is 0."""
+    """From `start_ns` until the next segment, heartbeats at `first_ns` and every `interval_ns` (0 for none)."""
 
     start_ns: int
     first_ns: int
@@ -36,14 +37,14 @@ class _Pace(NamedTuple):
 class Heartbeats:
     """The heartbeats of all nodes from 0 to `until_ns`.
 
-    phase_ns    : int64[N]  when each node first beats, from 0 to below the interval
-    interval_ns : the kubelet renews its lease this often (Kubernetes: 10 s)
-    joined_ns   : int64[N]  when each joined, below 0 if it was there from the beginning; None if all were
+    phase_ns    : int64[N]  time of each node's first heartbeat, in [0, interval_ns)
+    interval_ns : the kubelet's lease renewal interval (10 s in Kubernetes)
+    joined_ns   : int64[N]  when each node was added, negative for initial nodes; None if all are initial
 
-    Before 0 all nodes beat regularly, for as long as a detector remembers. A node that joins later
-    is first heard of in that instant, whatever its state, and beats from then on; its phase is of
-    no account. A node that went down beats again the moment it is back, and then every interval.
-    On a slow node the interval is longer by its factor; where slow times overlap the larger one counts.
+    Initial nodes are assumed to have sent regular heartbeats before time 0, for as long as a detector remembers. An
+    added node ignores its phase, and its first heartbeat arrives when it is added, whatever its state. A node that
+    recovers from an outage sends a heartbeat immediately, and then one every interval. A slowdown multiplies the
+    interval by its factor; if slowdowns overlap, the largest factor applies.
     """
 
     phase_ns: Ints
@@ -54,23 +55,25 @@ class Heartbeats:
 
     def __post_init__(self) -> None:
         if self.interval_ns < 1 or self.until_ns < 0:
-            raise InputError(f"heartbeats every {self.interval_ns:,} ns until {self.until_ns:,} ns; wanted 1 or more")
+            raise InputError(
+                f"heartbeats every {self.interval_ns:,} ns until {self.until_ns:,} ns; "
+                "expected an interval of 1 ns or more and an end of 0 or later"
+            )
         if len(self.phase_ns) and not 0 <= self.phase_ns.min() <= self.phase_ns.max() < self.interval_ns:
-            raise InputError(f"phases of heartbeats are not all from 0 to below {self.interval_ns:,} ns")
+            raise InputError(f"heartbeat phase out of range; expected 0 <= phase < {self.interval_ns:,} ns")
 
     @classmethod
     def drawn(
         cls, nodes: int, faults: FaultTimes, until_ns: int, rng: np.random.Generator, interval_ns: int = 10 * SECOND_NS
     ) -> Heartbeats:
-        """With phases at random."""
+        """Create heartbeats with random phases."""
         return cls(rng.integers(0, interval_ns, nodes), faults, until_ns, interval_ns)
 
     def suspicions(self, detector: FailureDetector, *, everywhere: bool | None = None) -> Suspicions:
-        """When the detector suspects which node.
+        """Return the intervals in which the detector suspects each node.
 
-        everywhere : look at every heartbeat of every node, which gives the same and takes as long as
-                     there are heartbeats. By default for a detector that isn't `quiet`: its answers are
-                     then many.
+        exhaustive : evaluate every heartbeat of every node, which gives the same result in time proportional to their
+                     number. By default, this is done only if the detector suspects healthy nodes.
         """
         everywhere = not self.quiet(detector) if everywhere is None else everywhere
         parts = self._of_all_nodes(detector) if everywhere else self._of_faulty_nodes(detector)
@@ -84,14 +87,14 @@ class Heartbeats:
         )
 
     def arrivals(self, node_row: int, from_ns: int = 0, until_ns: int | None = None) -> Ints:
-        """int64[K], ascending: when those heartbeats of a node arrive that it sends in this time."""
+        """Return int64[K], ascending: arrival times of the heartbeats that a node sends in this range."""
         faults = self.faults.take(np.flatnonzero(self.faults.node_row == node_row))
         return self._arrivals(node_row, faults, from_ns, self.until_ns if until_ns is None else until_ns)
 
     def go_unnoticed(self, faults: FaultTimes, detector: FailureDetector) -> bool:
-        """Whether it is plain at a glance that the detector suspects no node which has only these faults, by start.
+        """Return True if a quick check proves that these faults, sorted by start, cause no suspicion.
 
-        So it is for most that join: a heartbeat is lost now and then.
+        This holds for most added nodes, which only lose an occasional heartbeat.
         """
         longest_ns, heard_ns = getattr(detector, "patience_ns", 0) - 2 * self.interval_ns, -1
         spells = zip(faults.effect.tolist(), faults.start_ns.tolist(), faults.duration_ns.tolist(), strict=True)
@@ -101,7 +104,7 @@ class Heartbeats:
             heard_ns = start_ns + duration_ns + self.interval_ns
         return longest_ns >= 0
 
-    # -- which heartbeats are looked at ----------------------------------------------
+    # -- Selecting the heartbeats to evaluate ----------------------------------------
 
     def _of_all_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
         by_node = dict(self._by_node())
@@ -119,7 +122,7 @@ class Heartbeats:
             begin, end = asked.start_ns - margin, _over(asked) + margin
             joined = self._joined(row)
             if joined >= 0 and getattr(detector, "patience_ns", 0) <= self.interval_ns:
-                # A detector may doubt a node that it has yet to get to know.
+                # A detector may suspect a new node while it has little history.
                 begin, end = np.append(begin, joined), np.append(end, joined + margin)
             if not len(begin):
                 continue
@@ -132,10 +135,10 @@ class Heartbeats:
                 yield row, *self._between(detector, row, faults, start, end)
 
     def _telling(self, detector: FailureDetector) -> Mask:
-        """bool[F]: the faults that may make a node silent for longer than the detector's patience.
+        """Return bool[F]: the faults that may cause a gap longer than the detector's `patience_ns`.
 
-        Where nothing is slow, an interval without a heartbeat holds a fault. So silence lasts no longer than
-        faults that follow one another within an interval, and an interval at each end.
+        Without slowdowns, every interval that lacks a heartbeat contains a fault. A gap is therefore no longer than a
+        chain of faults less than one interval apart, plus one interval at each end.
         """
         faults, patience_ns = self.faults, getattr(detector, "patience_ns", 0)
         case = faults.node_row, faults.start_ns - self.interval_ns, _over(faults)
@@ -145,18 +148,18 @@ class Heartbeats:
         return np.asarray(long | slow)
 
     def _margin(self, detector: FailureDetector) -> int:
-        # Two intervals beyond what it remembers: the one that a fault cuts short, and the one it is in.
+        # Add two intervals to the detector's memory: the one that a fault cuts short, and the one that contains it.
         return (detector.memory + 2) * self.interval_ns
 
     def _between(
         self, detector: FailureDetector, row: int, faults: FaultTimes, start_ns: int, end_ns: int
     ) -> tuple[Ints, Ints]:
-        """The suspicions of a node between two instants, by which it has long been regular."""
+        """Return a node's suspicions in a window at whose ends its heartbeats have long been regular."""
         arrivals = self._arrivals(row, faults, start_ns, min(end_ns, self.until_ns))
         ongoing = end_ns < self.until_ns and len(arrivals) > 0
         until_ns = int(arrivals[-1]) if ongoing else self.until_ns
         begin, end = suspected(detector, arrivals[:-1] if ongoing else arrivals, until_ns)
-        # The first deadlines are those of a detector that begins to learn, not its own: unless the node is new to it.
+        # Discard the first deadlines, which lack the detector's real history, unless the node has just been added.
         learns = start_ns > self._joined(row) or self._joined(row) < 0
         known = begin >= max(0, start_ns + learns * detector.memory * self.interval_ns)
         return begin[known], end[known]
@@ -168,14 +171,14 @@ class Heartbeats:
         return [] if self.joined_ns is None else np.flatnonzero(self.joined_ns >= 0).tolist()
 
     def _by_node(self) -> Iterator[tuple[int, Ints]]:
-        """Nodes that have faults, and which those are."""
+        """Yield (node row, fault indices) for each node that has faults."""
         order = np.argsort(self.faults.node_row, kind="stable")
         rows, first = np.unique(self.faults.node_row[order], return_index=True)
         for row, begin, end in zip(rows.tolist(), first, np.append(first, len(order))[1:], strict=True):
             yield row, order[begin:end]
 
     def quiet(self, detector: FailureDetector) -> bool:
-        """Whether it never doubts a node that beats regularly: tried at many phases, once it knows the pace."""
+        """Return whether the detector, once warmed up, never suspects regular heartbeats at sampled phases."""
         beats = np.arange(2 * detector.memory + 3, dtype=np.int64) * self.interval_ns
         phases = np.arange(_PHASES) * self.interval_ns // _PHASES
         shifted = (beats + phase + odd for phase in phases.tolist() for odd in (0, 1))
@@ -183,7 +186,7 @@ class Heartbeats:
             (suspected(detector, some, int(some[-1]))[0] >= some[detector.memory]).any() for some in shifted
         )
 
-    # -- when they arrive ----------------------------------------------------------------
+    # -- Arrival times -------------------------------------------------------------------
 
     def _arrivals(self, row: int, faults: FaultTimes, from_ns: int, until_ns: int) -> Ints:
         found, joined = self._arrivals_of_beats(row, faults, from_ns, until_ns), self._joined(row)
@@ -199,7 +202,7 @@ class Heartbeats:
         if not len(late.start_ns):
             return sent
         first, last = np.searchsorted(sent, late.start_ns), np.searchsorted(sent, late.end_ns)
-        # One row for each heartbeat of each late time: mostly one.
+        # One row per heartbeat in each LATE interval, which usually contains one.
         count = last - first
         which = np.repeat(first, count) + np.arange(int(count.sum())) - np.repeat(np.cumsum(count) - count, count)
         arrived = sent.copy()
@@ -208,7 +211,7 @@ class Heartbeats:
         return arrived[arrived < self.until_ns]
 
     def _paces(self, row: int, faults: FaultTimes) -> list[_Pace]:
-        """How the node beats over the run: one entry for each time that changes."""
+        """Return the node's heartbeat schedule, with one segment per change of interval."""
         down, slow = faults.only(DOWN), faults.only(SLOW)
         edges = np.unique(np.concatenate([down.start_ns, down.end_ns, slow.start_ns, slow.end_ns]))
         paces = [_Pace(0, int(self.phase_ns[row]), self.interval_ns)]
@@ -225,7 +228,7 @@ class Heartbeats:
             elif last.interval_ns == 0:
                 paces.append(_Pace(at_ns, at_ns, interval))
             else:
-                # What was left to wait is waited at the new pace.
+                # Scale the time left until the next heartbeat to the new interval.
                 left = (last.first_ns - at_ns) % last.interval_ns if at_ns > last.first_ns else last.first_ns - at_ns
                 paces.append(_Pace(at_ns, at_ns + left * interval // last.interval_ns, interval))
         return paces
@@ -238,13 +241,13 @@ class Heartbeats:
 
 
 def _over(faults: FaultTimes) -> Ints:
-    """When the last heartbeat that a fault touched has arrived."""
+    """Return the time by which all heartbeats affected by each fault have arrived."""
     delay = np.where(faults.effect == LATE, faults.value, 0.0)
     return faults.end_ns + delay.astype(np.int64)
 
 
 def _sent(paces: list[_Pace], from_ns: int, until_ns: int) -> Ints:
-    """The heartbeats from `from_ns` on, before `until_ns`; the first pace holds before 0 as well."""
+    """Return the send times in [`from_ns`, `until_ns`). The first segment also extends before time 0."""
     parts = [np.zeros(0, dtype=np.int64)]
     ends = [pace.start_ns for pace in paces[1:]] + [until_ns]
     for number, (pace, end_ns) in enumerate(zip(paces, ends, strict=True)):
@@ -256,7 +259,7 @@ def _sent(paces: list[_Pace], from_ns: int, until_ns: int) -> Ints:
 
 
 def _within(instants: Ints, start: Ints, end: Ints) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """bool[K]: whether each lies in one of these intervals, which are sorted and apart."""
+    """Return bool[K]: whether each time lies in one of these sorted, disjoint intervals."""
     if not len(start):
         return np.zeros(len(instants), dtype=np.bool_)
     at = np.searchsorted(start, instants, side="right") - 1

@@ -1,4 +1,4 @@
-"""Nodes break and come back at the times that were drawn: the truth, of which nobody is told."""
+"""Applies the drawn node faults to the simulated kubelets. The control plane is not notified."""
 
 from __future__ import annotations
 
@@ -21,13 +21,12 @@ Watcher = Callable[[Ints, npt.NDArray[np.float64], int], object]
 
 
 class NodeFaults:
-    """Halts nodes that go down, and lets them resume; tells `slowed` which are slow.
+    """Halts nodes during outages, resumes them afterward, and reports slowdowns.
 
-    A node is up again when none of its faults keeps it down. What runs on a node that is
-    down stops; what was told to go meanwhile ends when it is back.
+    A node is up when none of its outages is active. Pods on a node that is down stop running, and those that
+    began to terminate in the meantime finish when it recovers.
 
-    slowed : called with node rows, the factor by which each is slow from now on (1 where it isn't any
-             longer), and the time
+    slowed : called with node rows, their new slowdown factors (1 for normal speed) and the time
     """
 
     name = "node-faults"
@@ -41,20 +40,20 @@ class NodeFaults:
         self._slowed = slowed
         self._down = [_spells(faults, DOWN)]
         self._slow = [_spells(faults, SLOW)]
-        # How many spells keep a node down now.
+        # Number of active outages per node.
         self._holds: Counter[int] = Counter()
-        # A heap of when, which node, and by how much more is holding it down; 0 where it gets slower or faster.
+        # Heap of (time, node, change in active outages). A change of 0 marks the start or end of a slowdown.
         self._changes: list[tuple[int, int, int]] = []
         self._expect(faults)
 
     @property
     def down(self) -> tuple[Ints, Ints, Ints]:
-        """(node, start, end) of all outages known so far, apart, by node and then by start."""
+        """(node, start, end) of all outages known so far, merged, and sorted by node and start."""
         node, start, end, _ = (np.concatenate(columns) for columns in zip(*self._down, strict=True))
         return merged(node, start, end)
 
     def add(self, faults: FaultTimes) -> None:
-        """More of them, none of which began before now."""
+        """Add faults, none of which may start in the past."""
         if {DOWN, SLOW}.isdisjoint(faults.effect.tolist()):
             return
         self._down.append(_spells(faults, DOWN))
@@ -69,7 +68,7 @@ class NodeFaults:
             heapq.heappush(self._changes, (end_ns, node, -holds))
 
     def is_up(self, node_rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these nodes are up now, whatever anybody believes."""
+        """Return bool[n]: whether each node is actually up, regardless of its reported state."""
         return ~self._kubelets.down(node_rows)
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -88,12 +87,12 @@ class NodeFaults:
             self._slowed(rows, self._factors(rows, now_ns), now_ns)
 
     def _count(self, due: list[tuple[int, int]]) -> tuple[Ints, Ints]:
-        """The nodes that are up again, and those that are down from now on, each ascending."""
+        """Update the outage counts. Return the nodes that recovered and those that failed, each sorted."""
         holds = self._holds
         before = {row: holds[row] for row, _ in sorted(due)}
         for row, more in due:
             holds[row] += more
-        assert all(holds[row] >= 0 for row in before), f"some of nodes {[*before]} came back more often than they went"
+        assert all(holds[row] >= 0 for row in before), f"negative outage count among nodes {[*before]}"
         up = [row for row, held in before.items() if held and not holds[row]]
         lost = [row for row, held in before.items() if holds[row] and not held]
         return np.array(up, dtype=np.int64), np.array(lost, dtype=np.int64)
@@ -121,7 +120,7 @@ class NodeFaults:
 
 
 class _Spells(NamedTuple):
-    """Faults of one effect."""
+    """Fault intervals with the same effect."""
 
     node_row: Ints
     start_ns: Ints
@@ -135,7 +134,7 @@ def _spells(faults: FaultTimes, effect: int) -> _Spells:
 
 
 def truth_rows(faults: Sequence[Fault], drawn: FaultTimes, until_ns: int) -> dict[str, object]:
-    """The table `faults`: one row a fault of a node, in order of its beginning, cut at the run's end."""
+    """Return the columns of the `faults` table: one row per node fault, by start, clipped to the run."""
     names = np.array([fault.name for fault in faults], dtype=object)
     pairs = zip(drawn.effect.tolist(), drawn.value.tolist(), strict=True)
     details = [_detail(effect, value) for effect, value in pairs]

@@ -1,4 +1,4 @@
-"""All that befalls the nodes of a run: of those it begins with, drawn then; of those that join, drawn when they do."""
+"""Faults and heartbeats of a run's nodes, drawn at the start for initial nodes and on arrival for added ones."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 class NodeLives:
     """The faults and heartbeats of all nodes so far.
 
-    faults     : those that are on; `drawn` is what they do to the nodes of the beginning
-    heartbeats : of the nodes of the beginning
-    detector   : who acts, by whose opinions the run goes
+    faults     : the enabled fault specifications
+    drawn      : their faults on the initial nodes
+    heartbeats : the heartbeats of the initial nodes
+    detector   : the detector whose suspicions drive the run
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class NodeLives:
         self.opinions = SimulatedHeartbeats(
             heartbeats.suspicions(detector, everywhere=self._everywhere), world.until_ns
         )
-        # By row: the name and instant for which a newcomer's faults were drawn ahead, and those.
+        # Node row -> ((name, join time), faults) for nodes whose faults were drawn in advance.
         self._foreseen: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
         by_neighbours = any(isinstance(fault, CorrelatedFailures) for fault in faults)
         self._is_foreseeable = not by_neighbours and heartbeats.go_unnoticed(NO_FAULTS, detector)
@@ -61,21 +62,21 @@ class NodeLives:
             for k, fault in enumerate(self._on)
         ]
 
-    # -- what there is so far ---------------------------------------------------------------
+    # -- Faults and heartbeats so far -------------------------------------------------------
 
     @property
     def any_faults(self) -> bool:
-        """Whether any node has one, or any to come may."""
+        """Whether any fault has been drawn so far, including those that have yet to start."""
         return bool(self._on) and (len(self._drawn) > 1 or len(self._drawn[0].start_ns) > 0)
 
     @property
     def faults(self) -> FaultTimes:
-        """Of all nodes so far, by start."""
+        """The faults of all nodes so far, sorted by start."""
         return _by_start(self._drawn)
 
     @property
     def heartbeats(self) -> Heartbeats:
-        """Of all nodes so far."""
+        """The heartbeats of all nodes so far."""
         return self._beats(np.array(self._joined, dtype=np.int64), self.faults)
 
     def _beats(self, joined: Ints, faults: FaultTimes) -> Heartbeats:
@@ -86,11 +87,13 @@ class NodeLives:
         joined = np.concatenate([np.full(len(first.phase_ns), -1), joined])
         return Heartbeats(np.append(first.phase_ns, none), faults, first.until_ns, first.interval_ns, joined)
 
-    # -- who joins ------------------------------------------------------------------------------
+    # -- Added nodes ----------------------------------------------------------------------------
 
     def foresee(self, row: int, name: str, labels: Mapping[str, str], at_ns: int) -> int:
-        """When the first fault begins of a node that would join then; that instant where others have a say in it, or
-        the detector may doubt a sound one."""
+        """Return the start of the first fault of a node that would be added at `at_ns`, or NEVER.
+
+        Returns `at_ns` if the faults depend on other nodes, or if the detector may suspect a healthy node.
+        """
         if not self._is_foreseeable:
             return at_ns
         drawn = self._draw(row, name, at_ns, labels)
@@ -98,10 +101,10 @@ class NodeLives:
         return drawn.start_ns.item(0) if len(drawn.start_ns) else NEVER
 
     def join(self, node_rows: Ints, now_ns: int, node_faults: NodeFaults) -> None:
-        """These nodes are there from now on: draw what befalls them, and say so to who must know."""
+        """Draw the faults of added nodes, and pass them to the fault controller, event sink and detector."""
         self._joined += [now_ns] * len(node_rows)
         known, there = len(self._first.phase_ns) + len(self._joined), node_rows.item(-1) + 1
-        assert known == there, f"{there:,} nodes are there, and {known:,} told that they joined"
+        assert known == there, f"the state has {there:,} nodes, but {known:,} were registered"
         parts = [self._draw(row, self._world.state.node_name(row), now_ns) for row in node_rows.tolist()]
         drawn = parts[0] if len(parts) == 1 else _by_start(parts)
         new, struck = set(node_rows.tolist()), set(drawn.node_row.tolist())
@@ -115,7 +118,7 @@ class NodeLives:
             self._renew(np.array(sorted(new | struck), dtype=np.int64), now_ns)
 
     def _draw(self, row: int, name: str, at_ns: int, labels: Mapping[str, str] | None = None) -> FaultTimes:
-        """What comes of a node that joins, by start. labels : of one that the state doesn't have yet"""
+        """Return an added node's faults, by start. Pass `labels` if the node is not yet in the state."""
         whose, drawn = self._foreseen.pop(row, (None, NO_FAULTS))
         if whose == (name, at_ns) or not self._on:
             return drawn
@@ -134,7 +137,7 @@ class NodeLives:
         return [(other, columns.names[other]) for other in there.tolist() if other != row]
 
     def _renew(self, rows: Ints, now_ns: int) -> None:
-        """Ask the detector anew of these nodes, alone."""
+        """Recompute the detector's suspicions for these nodes only."""
         first = self._first
         known = len(first.phase_ns)
         old = rows < known
@@ -151,13 +154,13 @@ class NodeLives:
 
 
 def targets_of(world: World) -> FaultTargets:
-    """The nodes of a run as they are now."""
+    """Return the current nodes of a run as fault targets."""
     columns = world.state.node_columns()
     return FaultTargets(columns.names, columns.labels, world.launch_labels)
 
 
 def removed_ns(world: World) -> Ints:
-    """int64[N]: when each node was taken away, NEVER if it is still there."""
+    """Return int64[N]: when each node was removed, or NEVER."""
     journal = world.state.journal.columns()
     gone = journal["verb"] == VERBS.index("NODE_REMOVED")
     found = np.full(world.state.node_count, NEVER)
@@ -166,7 +169,7 @@ def removed_ns(world: World) -> Ints:
 
 
 def _by_start(parts: Sequence[FaultTimes]) -> FaultTimes:
-    """Together, with their sources as they are."""
+    """Concatenate faults and sort them by start, keeping their `source`."""
     if not parts:
         return NO_FAULTS
     joined = parts[0] if len(parts) == 1 else FaultTimes(*map(np.concatenate, zip(*parts, strict=True)))

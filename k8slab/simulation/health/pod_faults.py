@@ -1,4 +1,4 @@
-"""Containers that crash, hang or are killed for their memory: each instant is known when the container starts."""
+"""Container crashes, hangs and OOM kills. Each fault's time is computed when the container starts."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ Ends = Callable[[Ints, str, int, int], object]
 
 
 def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
-    """float64[n] in (0, 1): a draw for a pod's start that is a function of seed, mark and attempt alone.
+    """Return float64[n] in (0, 1), where each value depends only on the seed, the pod's key and the attempt.
 
-    With PodMarks nobody's draw depends on what else happens in a run, or in which order.
+    With keys from `PodKeys`, a pod's draws are independent of the other events of a run and of their order.
     """
     drawn = np.empty(len(marks))
     kernels.keyed_random.uniform(np.uint64(seed), marks, attempts, drawn)
@@ -37,12 +37,12 @@ def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
 
 
 class PodMarks:
-    """A number for each pod that whoever else is there doesn't change, as rows are.
+    """Stable random-stream keys for pods. Unlike row numbers, they do not depend on other workloads' pods.
 
-    It follows from the pod's workload and how many that made before, as names may come again; of a pod without a
-    workload from its name.
+    A workload's pod is keyed by the workload and its creation index, because pod names can be reused. A bare pod is
+    keyed by its name.
 
-    workloads : their names by number
+    workloads : returns the workload names, indexed by owner
     """
 
     def __init__(self, state: ClusterState, workloads: Callable[[], tuple[str, ...]]) -> None:
@@ -52,7 +52,7 @@ class PodMarks:
         self._made: Counter[int] = Counter()
 
     def __call__(self, pod_rows: Ints) -> Ints:
-        """int64[n]"""
+        """Return the keys of these pods, as int64[n]."""
         if len(self._marks.view) < self._state.pod_count:
             new = np.arange(len(self._marks.view), self._state.pod_count)
             self._marks.extend(len(new), self._of(new))
@@ -66,7 +66,7 @@ class PodMarks:
                 named = compress(islice(self._state.pod_names, int(new[0]), None), (owners < 0).tolist())
                 marks[mine] = [crc32(name.encode()) for name in named]
             else:
-                # Above all of those, and apart from other workloads' for their first billion pods.
+                # Offset to keep these keys apart from bare pods', and from other workloads' for the first billion pods.
                 first = (crc32(self._workloads()[owner].encode()) + 1 << 30) + self._made[owner]
                 marks[mine] = first + np.arange(len(mine))
                 self._made[owner] += len(mine)
@@ -74,12 +74,11 @@ class PodMarks:
 
 
 class ContainerFaults:
-    """Ends containers some time after they start.
+    """Controller that applies a fault to containers some time after they start.
 
-    after : pod rows and how often each was started before -> int64[n] how long after its start a
-            container is struck; NEVER for one that isn't
-    early : whether what `after` says of a start is so whatever happens later
-    ends  : called with pod rows, reason, exit code and time
+    after    : (pod rows, previous start counts) -> int64[n] time from start to fault; NEVER for no fault
+    on_fault : called with pod rows, reason, exit code and time
+    fixed    : whether the result of `after` is final at the start; if not, it is checked again when due
     """
 
     rank: int = Rank.FAULTS
@@ -107,16 +106,16 @@ class ContainerFaults:
         self._exit_code = exit_code
         self._down = down
         self._heap: list[Strike] = []
-        # Most pods are started once: that draw is made for all rows at once, those after it as they come.
+        # Most pods start only once, so draw first starts in bulk and restarts on demand.
         self._first = Column(np.int64)
 
     def started(self, starts: Starts) -> None:
-        """Containers started."""
+        """Schedule the faults of containers that have started."""
         for strike in self.foresee(starts):
             heapq.heappush(self._heap, strike)
 
     def foresee(self, starts: Starts) -> list[Strike]:
-        """When it strikes which row, and when that started: of those that don't end before."""
+        """Return (fault time, pod row, start time) for the containers that fail before they finish."""
         known, count = len(self._first.view), self._state.pod_count
         if known < count:
             new = np.arange(known, count)
@@ -154,12 +153,12 @@ class ContainerFaults:
             rows = self._still(rows, now_ns)
         if len(rows):
             self._ends(rows, self._reason, self._exit_code, now_ns)
-        # No stretch need end for a container that was evicted long ago.
+        # Drop stale entries, so that a container that is gone does not end a fast-forward interval.
         while self._heap and not self._runs_since(*self._heap[0][1:]):
             heapq.heappop(self._heap)
 
     def _still(self, rows: Ints, now_ns: int) -> Ints:
-        """Those of them that it strikes now; others were given more since they started: it strikes later, or never."""
+        """Return the pods whose fault is still due. Postpone or cancel it for those resized since."""
         start_ns = self._state.pod_runs_ns[rows]
         after = self._after(rows, self._state.pod_restarts[rows].astype(np.int64))
         later = after > now_ns - start_ns
@@ -169,16 +168,16 @@ class ContainerFaults:
         return rows[~later]
 
     def _runs_since(self, row: int, start_ns: int) -> bool:
-        """Whether it is still the same container."""
+        """Return whether the pod still runs the container that started at `start_ns`."""
         state = self._state
         return bool(state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns)
 
 
 class MostlyIdleFaults(ContainerFaults):
-    """Container faults of which most concern nobody: they are told of, and that is all.
+    """Container faults that usually have no effect and only need to be recorded.
 
-    concerns : row -> whether anything comes of it that this pod is struck
-    tell     : called with rows, their nodes and the time, where nothing does
+    has_effect : pod row -> whether a fault of this pod affects the run
+    emit       : called with pod rows, their nodes and the time, to record faults that have no effect
     """
 
     def __init__(
@@ -198,7 +197,8 @@ class MostlyIdleFaults(ContainerFaults):
         super().__init__(name, state, after, ends, early=early, reason=reason, exit_code=exit_code, down=down)
         self._concerns = concerns
         self._tell = tell
-        # Of the last look ahead: the strikes that concern nobody, in order, and the node of each; -1 for none to tell.
+        # Faults without effect from the last lookahead, in order, each with its node, or -1 if it is not to be
+        # recorded.
         self._idle: list[tuple[Strike, int]] = []
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
@@ -224,7 +224,7 @@ class MostlyIdleFaults(ContainerFaults):
 
 
 class CrashTimes:
-    """When containers crash: a Weibull time after each start, for a share of the pods."""
+    """Weibull-distributed times from container start to crash, for a fraction of the pods."""
 
     def __init__(self, marks: PodMarks, seed: int, mean_ns: int, shape: float, share: float) -> None:
         self._marks = marks
@@ -238,7 +238,7 @@ class CrashTimes:
         drawn = self._scale * (-np.log(uniform(self._seed, marks, attempts))) ** self._power
         strikes = drawn <= 2.0**61
         if self._share < 1:
-            # A draw of its own says whether a pod is of the share; attempts are never negative.
+            # A separate draw decides whether a pod is affected. Attempt -1 cannot collide with a real attempt.
             strikes &= uniform(self._seed, marks, np.full(len(marks), -1)) < self._share
         if np.count_nonzero(strikes) == len(strikes):
             return np.asarray(np.maximum(drawn.astype(np.int64), 1))
@@ -247,7 +247,7 @@ class CrashTimes:
 
 
 class OomTimes:
-    """When containers are killed: their memory grows evenly for `ramp_ns` to what the pod uses, and meets its limit."""
+    """Times from container start to OOM kill. Memory grows linearly to its full usage over `ramp_ns`."""
 
     def __init__(self, usage: PodUsage, state: ClusterStatePort, limit_factor: float, ramp_ns: int) -> None:
         self._usage = usage
@@ -267,5 +267,5 @@ class OomTimes:
 
 
 def seed_of(sequence: np.random.SeedSequence) -> int:
-    """A number of 64 bits from a stream's seed."""
+    """Return a 64-bit seed from a seed sequence."""
     return int(sequence.generate_state(1, np.uint64)[0])

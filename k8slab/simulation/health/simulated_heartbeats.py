@@ -1,4 +1,4 @@
-"""A detector's opinions in a simulated run: known as soon as faults are, told when their time comes."""
+"""A detector's suspicions in a simulation: computed when the faults are drawn, and delivered when due."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from k8slab.domain.health.detectors import Suspicions
 
 
 class SimulatedHeartbeats:
-    """HeartbeatPort over what a detector will think of heartbeats that depend on faults alone.
+    """A `HeartbeatPort` that replays precomputed suspicions, which depend only on the faults.
 
-    until_ns : suspicions that last until then don't end in this run
+    until_ns : end of the run; a suspicion that lasts until then has no end event
     """
 
     def __init__(self, suspicions: Suspicions, until_ns: int) -> None:
@@ -25,7 +25,7 @@ class SimulatedHeartbeats:
         self._heed()
 
     def renew(self, node_rows: Ints, suspicions: Suspicions, now_ns: int) -> None:
-        """These are the opinions of these nodes from now on: they joined, or their faults are others."""
+        """Replace the future suspicions of nodes that were added or whose faults changed."""
         kept = _take(self._changes, slice(self._told, None))
         kept = _take(kept, ~np.isin(kept.node_row, node_rows))
         new = _changes(suspicions, self._until_ns)
@@ -41,11 +41,11 @@ class SimulatedHeartbeats:
         self._next = int(at_ns[self._told]) if self._told < len(at_ns) else NEVER
 
     def next_ns(self, now_ns: int) -> int | None:
-        """The next change."""
+        """Return the time of the next change, or None."""
         return None if self._next == NEVER else self._next
 
     def take(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.bool_]]:
-        """The changes up to now that weren't taken before."""
+        """Consume the changes up to `now_ns`, and return (node rows, suspected)."""
         begin, end = self._told, int(np.searchsorted(self._changes.at_ns, now_ns, side="right"))
         self._told = end
         self._heed()
@@ -53,7 +53,7 @@ class SimulatedHeartbeats:
 
 
 class _Changes(NamedTuple):
-    """By time, then by node, and within one the end of a suspicion first. suspected : bool[C]"""
+    """Suspicion starts and ends, sorted by time, then node, with ends first. `suspected` is bool[C]."""
 
     at_ns: Ints
     node_row: Ints

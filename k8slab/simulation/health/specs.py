@@ -1,4 +1,4 @@
-"""How a simulated cluster is watched and healed, as data, and the loops that are made of it."""
+"""Health settings of a simulation, and construction of the controllers that they configure."""
 
 from __future__ import annotations
 
@@ -53,9 +53,32 @@ _JOB_POLICY: Final = "Never"
 
 @dataclass(frozen=True, kw_only=True)
 class DisruptionBudget:
-    """A PodDisruptionBudget of a simulated workload, or of the pods with these labels.
+    """A PodDisruptionBudget for a simulated workload, or for the pods with given labels.
 
-    min_available, max_unavailable : one of them, a number or a percentage such as "80%"
+    Specify exactly one of `workload` and `labels`, and exactly one of `min_available` and `max_unavailable`. All
+    parameters are keyword-only.
+
+    Parameters
+    ----------
+    name : str
+        Unique name of the budget.
+    workload : str, optional
+        Name of the workload whose pods are protected.
+    labels : mapping of str to str, optional
+        Protect the pods in `namespace` that have all these labels.
+    namespace : str, default "default"
+        Namespace of the budget.
+    min_available : int or str, optional
+        Number of pods, or a percentage such as "80%", that must stay available.
+    max_unavailable : int or str, optional
+        Number or percentage of pods that may be unavailable.
+    unhealthy_pod_eviction_policy : {"IfHealthyBudget", "AlwaysAllow"}, optional
+        When pods that are not ready may be evicted. The default behaves like "IfHealthyBudget".
+
+    Raises
+    ------
+    InputError
+        If a value or a combination of parameters is invalid.
     """
 
     name: str
@@ -68,13 +91,19 @@ class DisruptionBudget:
 
     def __post_init__(self) -> None:
         if bool(self.workload) == (self.labels is not None):
-            raise InputError(f"budget {self.name!r}: wanted either a workload's name or labels")
+            raise InputError(f"budget {self.name!r}: expected exactly one of workload and labels")
         if self.min_available is None and self.max_unavailable is None:
-            raise InputError(f"budget {self.name!r}: wanted min_available or max_unavailable")
+            raise InputError(f"budget {self.name!r}: expected min_available or max_unavailable")
         self.budget()
 
     def budget(self) -> Budget:
-        """As the budgets' keeper wants it."""
+        """Convert the budget to the form that the evictor uses.
+
+        Returns
+        -------
+        Budget
+            The validated spec and its pod selector.
+        """
         try:
             spec = budget_said(self.min_available, self.max_unavailable, self.unhealthy_pod_eviction_policy)
         except InputError as error:
@@ -86,20 +115,45 @@ class DisruptionBudget:
 
 @dataclass(frozen=True, kw_only=True)
 class Health:
-    """Who watches the nodes and pods of a run, and what is done about what they see.
+    """Settings for failure detection, eviction, probes and drains in a simulation.
 
-    detector   : who suspects nodes; by default Kubernetes' own, 50 s of grace looked at every 5 s
-    compare    : detectors that only watch, for the frame `detectors`: name -> detector
-    heartbeat  : how often a healthy node beats
-    node_eviction_rate, secondary_node_eviction_rate, large_cluster_size, unhealthy_zone_threshold :
-                 the node lifecycle controller's flags
-    pod_grace  : how long a pod takes to end once it is told to
-    drain_retry: how long a drain waits after it was refused
-    budgets    : whose pods may be disrupted how far, beside what a dump's own budgets say; one of the same name and
-                 namespace replaces the dump's
-    drains     : nodes that are drained, and when
-    probes     : workload -> its containers' probes
-    move_after : so many restarts on one node, and a pod is placed anew; None for never
+    All parameters are keyword-only. Durations are strings such as "10s", or numbers of seconds.
+
+    Parameters
+    ----------
+    detector : FailureDetector, optional
+        Decides when a node is suspected. Defaults to the Kubernetes behavior: a 50 s grace period, checked every 5 s.
+    compare : mapping of str to FailureDetector, optional
+        Further detectors, by name. They are scored in the ``detectors`` frame but do not affect the run.
+    heartbeat : str or float, default "10s"
+        Heartbeat interval of a healthy node.
+    node_eviction_rate : float, default 0.1
+        Nodes per second and zone that receive a NoExecute taint (``--node-eviction-rate``).
+    secondary_node_eviction_rate : float, default 0.01
+        The rate in a large, partially disrupted zone (``--secondary-node-eviction-rate``).
+    large_cluster_size : int, default 50
+        A zone with more nodes is large; a smaller zone stops evicting when partially disrupted
+        (``--large-cluster-size-threshold``).
+    unhealthy_zone_threshold : float, default 0.55
+        Fraction of not-ready nodes at which a zone is partially disrupted (``--unhealthy-zone-threshold``).
+    pod_grace : str or float, default "30s"
+        Termination grace period of pods.
+    drain_retry : str or float, default "5s"
+        Delay before a drain retries rejected evictions.
+    budgets : sequence of DisruptionBudget, default ()
+        Budgets in addition to those in the cluster dump. Each replaces a dump's budget with the same name and
+        namespace.
+    drains : sequence of Drain, default ()
+        Scheduled node drains.
+    probes : mapping of str to Probes, optional
+        Container probes, by workload name.
+    move_after : int, optional
+        Number of restarts on one node after which a failing pod is rescheduled. By default it never is.
+
+    Raises
+    ------
+    InputError
+        If a value is invalid.
     """
 
     detector: FailureDetector = field(default_factory=LeaseMonitor)
@@ -122,28 +176,28 @@ class Health:
         duration_ns(self.drain_retry, "health, drain_retry", least_ns=1)
         for key in ("node_eviction_rate", "secondary_node_eviction_rate"):
             if not (isinstance(getattr(self, key), Real) and getattr(self, key) >= 0):
-                raise InputError(f"health, {key}={getattr(self, key)!r}; wanted nodes a second, 0 or more")
+                raise InputError(f"health, {key}={getattr(self, key)!r}; expected 0 or more nodes per second")
         if not (isinstance(self.unhealthy_zone_threshold, Real) and 0 <= self.unhealthy_zone_threshold <= 1):
-            raise InputError(f"health, unhealthy_zone_threshold={self.unhealthy_zone_threshold!r}; wanted 0 to 1")
+            raise InputError(f"health, unhealthy_zone_threshold={self.unhealthy_zone_threshold!r}; expected 0 to 1")
         for kind, key in ((DisruptionBudget, "budgets"), (Drain, "drains")):
             odd = [one for one in getattr(self, key) if not isinstance(one, kind)]
             if odd:
-                raise InputError(f"health, {key}: {odd[0]!r} is no {kind.__name__}")
+                raise InputError(f"health, {key}: {odd[0]!r} is not a {kind.__name__}")
         if self.move_after is not None and self.move_after < 0:
-            raise InputError(f"health, move_after={self.move_after!r}; wanted a number of restarts, 0 or more")
+            raise InputError(f"health, move_after={self.move_after!r}; expected a number of restarts, 0 or more")
 
 
 def build_health(world: World, faults: Sequence[Fault] = (), health: Health | None = None) -> None:
-    """Give a run its faults and all loops that watch and heal.
+    """Add faults and all health controllers to a run.
 
-    Leaves in world.parts: "lives" (NodeLives), "node_faults", "evictor", "health" (the settings).
-    Raises InputError for two faults of one name, UnknownName for a fault on what isn't there.
+    Stores "lives" (`NodeLives`), "node_faults", "evictor" and "health" (the settings) in `world.parts`. Raises
+    InputError if two faults have the same name, and UnknownName if a fault names an unknown node or label.
     """
     settings = health if health is not None else Health()
     on = [fault for fault in faults if fault.enabled]
     for fault in on:
         if sum(other.name == fault.name for other in on) > 1:
-            raise InputError(f"two faults are named {fault.name!r}; wanted a name of its own for each")
+            raise InputError(f"two faults are named {fault.name!r}; expected unique names")
     drawn = _drawn(world, on)
     heartbeat_ns = duration_ns(settings.heartbeat)
     heartbeats = Heartbeats.drawn(
@@ -160,7 +214,7 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
 
 
 def build_preemption(world: World) -> None:
-    """Let a run without faults preempt, where its policy does."""
+    """Enable preemption in a run without faults, if its policy supports it."""
     if world.policy.post_filter is not None:
         _let_preempt(world, *evicting(world))
 
@@ -181,7 +235,7 @@ def _drawn(world: World, faults: Sequence[Fault]) -> FaultTimes:
 
 
 class _Loops:
-    """The loops of one run, that know one another."""
+    """Builds and connects the health controllers of one run."""
 
     def __init__(self, world: World, settings: Health, drawn: FaultTimes, lives: NodeLives, *, slow: bool) -> None:
         self._world = world
@@ -231,7 +285,7 @@ class _Loops:
             world.kubelets.on_start(self._started, lambda starts: [])
 
     def break_pods(self, faults: Sequence[Fault]) -> None:
-        """Add the loops that end or hang containers."""
+        """Add the controllers that crash, hang or OOM-kill containers."""
         world = self._world
         marks = PodMarks(world.state, lambda: world.workloads.names)
         for fault in faults:
@@ -251,12 +305,12 @@ class _Loops:
             world.kubelets.on_start(loop.started, loop.foresee)
 
     def restarts_exited(self, rows: Ints, reason: str, exit_code: int, now_ns: int) -> None:
-        """These containers ended."""
+        """Record a fault for these containers and handle their exit."""
         self._truth(rows, self._nodes(rows), reason, now_ns, now_ns)
         self.restarts.exited(rows, reason, now_ns, exit_code)
 
     def _hangs(self, fault: PodHangs, when: CrashTimes) -> MostlyIdleFaults:
-        """Only a probe notices that a container hangs."""
+        """Return the controller for a hang fault, which only probes can detect."""
         duration_ns, until_ns = fault.ns("duration"), self._world.until_ns
 
         def tell(rows: Ints, nodes: Ints, now_ns: int) -> None:
@@ -285,7 +339,7 @@ class _Loops:
             "faults", start_ns=start_ns, end_ns=end_ns, fault=what, node_row=nodes, pod_row=rows, detail=""
         )
 
-    # -- what the loops ask of one another ------------------------------------------------
+    # -- Callbacks between the controllers ------------------------------------------------
 
     def _daemons(self, rows: Ints) -> np.ndarray:
         return staying_pods(self._world, rows)
@@ -334,7 +388,7 @@ class _Loops:
                         self.prober.get_well(one, now_ns)
 
     def _started(self, starts: Starts) -> None:
-        """Containers that start on a slow node are ill from the start."""
+        """Make containers that start on a slow node fail their probes immediately, if they would time out."""
         if not self._slow:
             return
         rows, nodes = starts.pod_rows, self._world.state.pod_node[starts.pod_rows].tolist()

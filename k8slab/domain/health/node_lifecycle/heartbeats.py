@@ -1,7 +1,8 @@
 """Rule for when the conditions of a node that sends no heartbeats become Unknown.
 
 Based on the node lifecycle controller's tryUpdateNodeHealth. A heartbeat is dated by the controller's clock when
-it is first observed, not by the timestamp that the node wrote.
+it is first observed, not by the timestamp that the node wrote. `NodeMonitor` is a reference implementation for the
+conformance tests; simulations use its closed form, `LeaseMonitor`.
 """
 
 from __future__ import annotations

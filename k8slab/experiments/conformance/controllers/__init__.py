@@ -1,7 +1,7 @@
-"""The suite "controllers": recorded decisions of Kubernetes' control loops, decided again by k8slab's own rules.
+"""The "controllers" suite: recorded decisions of Kubernetes controllers, recomputed with k8slab's rules.
 
-Nothing here decides. A case's plain data becomes the values of a rule in the domain, the rule
-is asked, and its answer is written down in the form of what was recorded.
+This package contains no controller logic. It converts each case to the arguments of a domain rule, calls the
+rule, and converts the result to the recorded format.
 """
 
 from __future__ import annotations
@@ -40,31 +40,31 @@ KINDS: Final[Mapping[str, Callable[[Json], Json]]] = {
 
 
 class ControllersSuite:
-    """Autoscalers, disruption budgets, node lifecycle, back-off and quotas, rule by rule."""
+    """Checks the rules for autoscalers, disruption budgets, node lifecycle, backoff and quotas."""
 
     name = "controllers"
     noun = "case"
-    source = "the tests of Kubernetes, cluster-autoscaler and Karpenter, and rows worked out from their rules"
-    rule = "All that is recorded of a case must come out equal; numbers with a fraction to six digits."
-    counting = "How many cases were judged, by the rule that decides them."
+    source = "the tests of Kubernetes, cluster-autoscaler and Karpenter, and cases derived from their rules"
+    rule = "A case passes if every recorded value matches. Fractional numbers must match to six digits."
+    counting = "Number of cases checked, grouped by the rule under test."
     facts: Mapping[str, tuple[str, ...]] = {"cases": ("cases",)}
     verdicts = False
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
-        """The cases of these files; a category is a file's name. Raises InputError for what is none, with its place."""
+        """Yield the cases in these files, with the file name as category. Raises InputError."""
         for path in paths:
             for where, given in records([path]):
                 if not isinstance(given.get("id"), str):
-                    raise InputError(f'{where}: wanted an object with an "id"')
+                    raise InputError(f'{where}: expected an object with an "id"')
                 if not isinstance(given.get("expect"), dict) or "kind" not in (given.get("input") or {}):
                     raise InputError(f'{where}: case {given["id"]!r} has no "input" with a "kind", or no "expect"')
                 yield Case(path.name.partition(".")[0], given["id"], given, where)
 
     def judge(self, case: Case) -> Outcome:
-        """Put a case to its rule. A kind that isn't built fails it."""
+        """Run a case through its rule and compare. A case of an unsupported kind fails."""
         kind = case.given["input"]["kind"]
         if kind not in KINDS:
-            raise UnknownName("kind of case", kind, KINDS)
+            raise UnknownName("case kind", kind, KINDS)
         actual = KINDS[kind](filled(case.given["input"]))
         found = tuple(differences(case.given["expect"], actual, kind))
         key = (kind, "cases")

@@ -1,4 +1,4 @@
-"""quota_cases: ResourceQuota and LimitRange."""
+"""Adapters for quota_cases: ResourceQuota and LimitRange."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from k8slab.units import parse_quantity
 Json = dict[str, Any]
 
 
-# -- reading and writing -------------------------------------------------------------
+# -- Parsing and formatting ----------------------------------------------------------
 
 
 def _amounts(given: Mapping[str, str] | None) -> dict[str, Amount]:
@@ -50,7 +50,7 @@ def _texts(amounts: ResourceList) -> dict[str, str]:
 
 
 def _text(name: str, amount: Fraction) -> str:
-    """The amount in the largest unit that leaves a whole number; binary ones where bytes are counted."""
+    """Format an amount in the largest unit that gives an integer, preferring binary units for bytes."""
     if amount.denominator != 1:
         scale = next(power for power in (3, 6, 9) if (amount * 10**power).denominator == 1)
         return f"{amount * 10**scale}{'m' if scale == 3 else 'u' if scale == 6 else 'n'}"
@@ -121,7 +121,7 @@ def _object(given: Json) -> QuotaObject:
     return _pod(given)
 
 
-# -- kinds ---------------------------------------------------------------------------
+# -- Case kinds ----------------------------------------------------------------------
 
 
 def _constraints(case: Json) -> Json:
@@ -226,7 +226,7 @@ def _limit_pvc(case: Json) -> Json:
 
 
 def _limit_admission(case: Json) -> Json:
-    # The pod is as the plug-in gets it: what the API defaults before is in it.
+    # The case holds the pod as the plugin receives it, with API defaults already applied.
     pod = _pod({**case["pod"], "deletion_timestamp_s_ago": 0 if case["terminating"] else None})
     items = [_item(limit) for limit in case["limits"]]
     return {"admitted": not admit_pod(pod, items, case["operation"], case["subresource"])[1]}

@@ -1,4 +1,4 @@
-"""clusterautoscaler_cases: estimator, limits, expanders, scaling down."""
+"""Adapters for clusterautoscaler_cases: estimator, limits, expanders and scale-down."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ Json = dict[str, Any]
 _ZONE = "topology.kubernetes.io/zone"
 
 
-# -- estimator ---------------------------------------------------------------------
+# -- Estimator ---------------------------------------------------------------------
 
 
 def _node(given: Json) -> NodeShape:
@@ -107,7 +107,7 @@ def _limiter(case: Json) -> Json:
         if operation == "reset":
             limiter.start(now_ns)
         elif limiter.permits(now_ns) != (operation == "allow"):
-            return {"node_count": limiter.nodes, "error": f"operation {number} was not answered by {operation!r}"}
+            return {"node_count": limiter.nodes, "error": f"operation {number} did not return {operation!r}"}
     return {"node_count": limiter.nodes}
 
 
@@ -126,12 +126,12 @@ def _similar_groups(case: Json) -> Json:
     return {"limit": similar_groups_limit(size(case["group"]), [size(given) for given in case["similar_groups"]])}
 
 
-# -- expanders ---------------------------------------------------------------------
+# -- Expanders ---------------------------------------------------------------------
 
 
 def _option(given: Json) -> ExpansionOption:
     pods = given.get("pods") or []
-    # Of pods a case gives what its expander looks at: their number, their names or their requests.
+    # A case gives only what its expander needs: the number of pods, their names or their requests.
     listed = pods if isinstance(pods, list) else [{}] * pods
     shapes = tuple(_pod(pod) for pod in listed if isinstance(pod, dict))
     names = tuple(pod if isinstance(pod, str) else f"pod-{number}" for number, pod in enumerate(listed))
@@ -164,7 +164,7 @@ def _by_priority(options: list[ExpansionOption], given: Json) -> list[ExpansionO
     try:
         return expanders.priority(options, {int(rank): patterns for rank, patterns in given.items()})
     except (InputError, ValueError):
-        return options  # a config map that can't be read prefers nothing
+        return options  # an invalid ConfigMap prefers no option
 
 
 _SIMPLE: dict[str, Callable[[Sequence[ExpansionOption]], list[ExpansionOption]]] = {
@@ -193,7 +193,7 @@ def _expander_chain(case: Json) -> Json:
     return {"best": chain.best(case["options"])}
 
 
-# -- scaling down ------------------------------------------------------------------
+# -- Scale-down --------------------------------------------------------------------
 
 
 def _requests(given: Json) -> dict[str, int]:
@@ -254,7 +254,7 @@ def _candidate(given: Json, pods: list[Json]) -> Candidate:
 
 def _removable_count(case: Json) -> Json:
     group = GroupState(case["target_size"], case["min_size"], case["ongoing_deletions"])
-    # Long enough unneeded, all of them.
+    # Every node has been unneeded for long enough.
     node = Unneeded(-ns(10**6))
     empty, drain = removable_at([node] * case["empty"], [node] * case["drain"], group, 0)
     return {"empty_removable": len(empty), "drain_removable": len(drain)}
@@ -292,7 +292,7 @@ def _deletion_budget(case: Json) -> Json:
 
 
 def _by_group(ranges: Iterable[tuple[str, int, int]]) -> list[GroupNodes]:
-    """A group may have several ranges, and counts as one."""
+    """Expand (group, first, end) ranges into node names, merging the ranges of each group."""
     nodes: dict[str, list[str]] = {}
     for group, first, end in ranges:
         if first < end:

@@ -1,4 +1,4 @@
-"""Where what was computed differs from what was recorded: only what was recorded is compared."""
+"""Comparison of computed results with recorded ones. Only recorded keys are compared."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from k8slab.errors import QuantityError
 from k8slab.experiments.conformance.runner import Difference
 from k8slab.units import parse_quantity
 
-# Recorded values were printed with few digits.
+# Relative tolerances, because recorded values were printed with few digits.
 _RELATIVE: Final = {"utilization": 0.01}
 _RELATIVE_ELSEWHERE: Final = 1e-6
-# What these keys hold are sets, written as lists.
+# These keys hold sets, written as lists.
 _SETS: Final = ("taints", "no_execute", "disrupted_pods")
-# What these hold are amounts, and 1Gi is 1024Mi.
+# These keys hold quantities, so 1Gi equals 1024Mi.
 _AMOUNTS: Final = ("usage", "used_after", "requests", "limits", "result")
 
 
 def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], kind: str) -> Iterator[Difference]:
-    """One for each thing recorded that was computed otherwise, or not at all."""
+    """Yield a difference for each recorded value that is missing from `actual` or does not match."""
     for key, wanted in expected.items():
         if key not in actual:
             yield Difference(key, _text(wanted), "nothing")

@@ -1,4 +1,4 @@
-"""What a case means that leaves a key out: what is not set, not asked for, or not there."""
+"""Default values for the keys that a case omits."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _ABSENT: Final[Mapping[str, Json]] = {
     "similar_groups_threshold": {"similar_groups": ()},
     "expander": {
         "options": (), "node_price": {}, "pod_price": {}, "stabilization_pod_price": None,
-        "preferred_node_cpu_milli": 4000,  # upstream's, where it can't tell which it prefers
+        "preferred_node_cpu_milli": 4000,  # upstream's fallback if it cannot determine the preferred node
     },
     "expander_chain": {"filters_keep_names_containing": (), "options": ()},
     "utilization": {"pods": (), "skip_daemonsets": False, "skip_mirror": False},
@@ -70,6 +70,6 @@ _ABSENT: Final[Mapping[str, Json]] = {
 
 
 def filled(case: Json) -> Json:
-    """The case with what it leaves out, or states as null: that is "not set", too."""
+    """Return the case with defaults for the keys that are missing or null."""
     absent = _ABSENT.get(case["kind"], {})
     return {**case, **{key: value for key, value in absent.items() if case.get(key) is None}}

@@ -1,4 +1,4 @@
-"""pdb_cases: budgets, evictions, whole numbers and percentages."""
+"""Adapters for pdb_cases: budget status, evictions, and integer-or-percentage values."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _status(case: Json) -> Json:
     try:
         status = NO_STATUS if case["selector"] == "unparsable" else _synced(case)
     except InputError:
-        status = NO_STATUS  # the controller can't tell what to expect, and allows nothing
+        status = NO_STATUS  # the controller cannot determine the expected pods, so it allows no disruption
     return {
         "disruptions_allowed": status.disruptions_allowed,
         "current_healthy": status.current_healthy,

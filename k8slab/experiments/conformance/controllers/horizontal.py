@@ -1,4 +1,4 @@
-"""hpa_cases and hpa_extra_cases: HorizontalPodAutoscaler v2."""
+"""Adapters for hpa_cases and hpa_extra_cases: HorizontalPodAutoscaler v2."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ Json = dict[str, Any]
 _EVER_AGO = ns(-10_000_000_000)
 
 
-# -- reading ---------------------------------------------------------------------
+# -- Parsing ---------------------------------------------------------------------
 
 
 def _pods(case: Json) -> list[ScaledPod]:
@@ -90,7 +90,7 @@ def _containers(given: Json, key: str) -> tuple[ScaledContainer, ...]:
 
 
 def _resource_samples(rows: list[Json], resource: str, container: str | None) -> dict[str, MetricSample]:
-    """Each pod's sample of a resource: of one container, or of all of them; none for a pod that lacks one."""
+    """Return each pod's sample for one container or all. Skip pods with incomplete metrics."""
     samples = {}
     for row in rows:
         wanted = row["containers"] if container is None else {container: row["containers"].get(container, {})}
@@ -149,7 +149,7 @@ def _log(rows: list[Json]) -> Log:
     return tuple(Recommendation(row["replicas"], ns(row["t"])) for row in rows)
 
 
-# -- kinds -----------------------------------------------------------------------
+# -- Case kinds ------------------------------------------------------------------
 
 
 def _resource_utilization(case: Json) -> Json:
@@ -275,7 +275,7 @@ def _reconcile(case: Json) -> Json:
     decision = decide(hpa, None if "scale_get_error" in faults else target, readings, memory, _config(case), 0)
     settled = settle(hpa, decision, target.spec_replicas, 0, written="scale_update_error" not in faults)
     return {
-        # A scale that couldn't be read is the scale that was.
+        # If the scale cannot be read, the replica count is unchanged.
         "desired_replicas": target.spec_replicas if "scale_get_error" in faults else settled.desired_replicas,
         "rescaled": settled.rescale,
         "conditions": {kind: [found.status, found.reason] for kind, found in settled.conditions.items()},
@@ -291,7 +291,7 @@ def _metric_spec(given: Json) -> MetricSpec:
     kind, resource, container = given["type"], given.get("resource", ""), given.get("container")
     target = given.get("target") if given.get("target") is not None else given.get("target_milli")
     if target is None:
-        # It fails as one does whose target is of a type that it doesn't know.
+        # A missing target fails in the same way as an unsupported target type.
         return MetricSpec(kind, "Utilization" if kind in ("Object", "External") else "Value", 1, resource, container)
     return MetricSpec(kind, given.get("target_type") or "Utilization", target, resource, container)
 
@@ -325,7 +325,7 @@ def _cpu_utilization(metrics: tuple[MetricSpec, ...], decision: HpaDecision) -> 
 
 
 def _or_error(kind: Callable[[Json], Json]) -> Callable[[Json], Json]:
-    """An answer, or the code of why the metric can't be evaluated."""
+    """Wrap an adapter to return the error code if its metric is unavailable."""
 
     def answer(case: Json) -> Json:
         try:

@@ -1,4 +1,4 @@
-"""clusterautoscaler_cases: the kinds that are Karpenter's."""
+"""Adapters for the Karpenter kinds in clusterautoscaler_cases."""
 
 from __future__ import annotations
 

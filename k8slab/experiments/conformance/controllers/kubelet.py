@@ -1,4 +1,4 @@
-"""backoff_cases: back-off, restart policy, probes."""
+"""Adapters for backoff_cases: backoff, restart policies and probes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _operate(
         return None if entry is None or backoff.forgets(entry, now_ns) else entry, None
     if op == "reset":
         return None, None
-    raise UnknownName("back-off operation", op, ("get", "exists", "in_backoff_since", "next", "gc", "reset"))
+    raise UnknownName("backoff operation", op, ("get", "exists", "in_backoff_since", "next", "gc", "reset"))
 
 
 def _backoff_ticks(case: Json) -> Json:
@@ -70,7 +70,7 @@ def _probe_of(case: Json) -> Probe:
 
 
 def _result(text: str | None) -> ProbeResult | None:
-    if text == "Warning":  # which the kubelet tells its users, and no more
+    if text == "Warning":  # the kubelet only emits an event for a warning
         return ProbeResult.SUCCESS
     return ProbeResult(text) if text in {result.value for result in ProbeResult} else None
 

@@ -1,4 +1,4 @@
-"""nodelifecycle_cases: zones, heartbeats, taints, eviction by taint, the rate-limited queue."""
+"""Adapters for nodelifecycle_cases: zones, heartbeats, taints, taint-based eviction and the rate-limited queue."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _LONG = {key: short for short, key in _SHORT.items()}
 
 
 def _zone_disruption(case: Json) -> Json:
-    # The recorded controller lets a partly disrupted zone evict however small it is.
+    # The recorded controller evicts from a partially disrupted zone of any size.
     rates = EvictionRates(secondary=0.1, large_cluster_size=0)
     threshold = case["unhealthy_zone_threshold"]
     before = disrupt(_counts(case["nodes_before"]), {}, rates, threshold)
@@ -59,12 +59,12 @@ def _counts(nodes: list[Json]) -> dict[str, tuple[int, int]]:
 
 
 def _evicts(case: Json, rates: dict[str, float], after: ZoneDisruption) -> bool:
-    """Whether a node that was down in both passes waits in a queue that moves."""
+    """Return whether a node that was down in both passes is in a queue with a nonzero rate."""
     if after.step is DisruptionStep.ENTERED:
         return False
     down = {node["name"] for node in case["nodes_before"] if node["ready"] != "True"}
     silent = [node for node in case["nodes_after"] if node["name"] in down and node["ready"] != "True"]
-    # A zone whose nodes are all excluded is in no state, and keeps the rate it began with.
+    # A zone whose nodes are all excluded has no state, and keeps its initial rate.
     return any(rates.get(node["zone"], EvictionRates().normal) > 0 for node in silent)
 
 
@@ -84,7 +84,7 @@ def _node_status(case: Json) -> Json:
     if case["then_advance_s"]:
         now_ns = ns(case["then_advance_s"])
         _, later = _pass(monitor, case, case["heartbeat_after"], case["lease_renewed_after"], health, now_ns)
-        # A status that was posted since undoes what was made of there being none.
+        # A status posted in the meantime overrides the change caused by its absence.
         change = later if later or case["heartbeat_after"] is not None else change
     if change is None:
         return {"changed": False}
@@ -139,7 +139,7 @@ def _taint_eviction(case: Json) -> Json:
 
 
 class _TaintedCluster:
-    """Nodes, pods and their timers, for the rule to decide on as events come."""
+    """Minimal model of nodes, pods and timers that applies the eviction rule to a series of events."""
 
     def __init__(self) -> None:
         self.deleted_at: dict[str, float | None] = {}
@@ -180,7 +180,7 @@ def _tolerating(given: Json) -> TimedToleration:
 def _queue(case: Json) -> Json:
     queue = EvictionQueue(float("inf"))
     results: list[list[str]] = []
-    # The clock moves on, so that what was put back for later is due at the next try.
+    # Advance the clock with each operation, so that requeued names are due at the next try.
     for now_ns, operation in enumerate(case["operations"]):
         op = operation["op"]
         if op == "add":

@@ -1,4 +1,4 @@
-"""Seconds as the cases write them, in the domain's nanoseconds."""
+"""Conversion between the seconds used in cases and the nanoseconds used in the domain."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ def ns(seconds: float) -> int: ...
 @overload
 def ns(seconds: None) -> None: ...
 def ns(seconds: float | None) -> int | None:
-    """Whole seconds exactly, a fraction rounded to the nanosecond; None stays None."""
+    """Convert seconds to nanoseconds, rounding a fractional value. None stays None."""
     if seconds is None:
         return None
     return seconds * SECOND_NS if isinstance(seconds, int) else round(seconds * SECOND_NS)
 
 
 def seconds(instant_ns: int) -> int | float:
-    """The other way; whole seconds as an int."""
+    """Convert nanoseconds to seconds, as an int if the result is whole."""
     return instant_ns // SECOND_NS if instant_ns % SECOND_NS == 0 else instant_ns / SECOND_NS

@@ -1,4 +1,4 @@
-"""vpa_cases: histograms and estimates."""
+"""Adapters for vpa_cases: histograms and estimators."""
 
 from __future__ import annotations
 
