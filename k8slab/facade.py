@@ -1,7 +1,7 @@
-"""The orchestrator: where services, repositories and clock are wired together.
+"""The orchestrator, which wires the services, repositories and clock together.
 
-What an orchestrator may never need (controllers, quotas, replication) is imported where it is first asked for: the
-first pod doesn't wait for it.
+Optional features (controllers, quotas and replication) are imported on first use, so that they do not delay scheduling
+the first pod.
 """
 
 from __future__ import annotations
@@ -79,47 +79,99 @@ INTERVAL_S: Final = 5.0
 
 
 class KubernetesOrchestrator:
-    """A small cluster that looks after itself: schedules, scales, heals, and keeps a log by Raft.
+    """A small in-process cluster with scheduling, autoscaling, self-healing and a Raft log.
 
-    Three ready nodes, node-1 to node-3, are there unless `nodes` brings its own; they
-    beat by themselves as long as this process lives. A failed pod goes to the healer
-    and a failed node is evacuated; what becomes pending is placed at the next step.
+    Unless `nodes` already contains nodes, the cluster starts with three ready nodes, node-1 to node-3, which send
+    heartbeats automatically. Failed pods are healed, failed nodes are evacuated, and pending pods are placed at the
+    next step.
 
-    pods, nodes : repositories; by default two in memory that share one state
-    clock       : the wall clock by default. Given another, no thread is started: move
-                  it, and call step()
-    health      : where news of failures come from; by default `ReportedHealth`, which
-                  takes reports. `FaultModel(...)` makes things fail
-    policy      : how schedule_pod chooses, see PodScheduler. Under one that preempts, such as "kube-default", pods
-                  of lower priority go for one that fits nowhere, as in a simulation: with 30 s of grace, budgets
-                  heeded as far as that goes. Not so where the repositories share no state
-    background  : whether a daemon thread runs all this: every check each 5 s, other controllers when they are due
-    budgets     : disruption budgets that drains and evictions honour, as those of protect()
-    namespaces  : quotas and limit ranges, as in a simulation: whatever enters one of these is asked for. What they
-                  refuse raises AdmissionRefused, with what is used and what the limit is; deployments get as
-                  many pods as may enter. Pods and nodes must be kept in one state
-    priority_classes : name -> value, for quotas of the scope PriorityClass
-    peers       : ids of the other members of a cluster of orchestrators; alone by default
-    network     : how they reach one another, `LocalNetwork()` within one process
-    store       : where this member keeps its log; in memory by default. Given the store of a member that was killed,
-                  one of the same id and peers goes on where that was. Alone it has the log back and no more: its pods
-                  and nodes are in the repositories
-    snapshot_every : so many entries after the last snapshot the log is compacted
-    compact     : whether to drop deleted pods and the state's journal periodically, so that memory levels off. This
-                  renumbers the state's pod rows. By default it is on unless you pass repositories or call
-                  add_controller(), because your code may then store rows; pass True if it does not
+    All methods are thread-safe. Calling `close`, or leaving a ``with`` block, stops the background threads. The
+    orchestrator remains usable afterwards.
 
-    With peers, what changes the cluster (a binding, a scaling, a restart) is an intent that the leader decides, Raft
-    commits and every member carries out, so that each holds the same pods and nodes. Who doesn't lead answers
-    questions, perhaps of a moment ago, and raises NotLeader for anything else; when the leader is gone, another goes
-    on in 5 to 10 s. `background=False` lets step() do all, of every member, and waits for nothing.
-    A drain under way, a back-off, a node's tainting are such decisions too, so the next leader goes on with them.
-    After every `snapshot_every` entries each member keeps a snapshot of all that, and the log from about there on:
-    a member that comes back, or lagged behind, begins with a snapshot.
+    Parameters
+    ----------
+    node_id : str, default "node-1"
+        The Raft member ID of this orchestrator.
+    pods : PodRepositoryPort, optional
+        The pod repository. The default is in memory and shares one state with the default node repository.
+    nodes : NodeRepositoryPort, optional
+        The node repository. The default is in memory.
+    clock : ClockPort, optional
+        The default is the wall clock. With another clock, no thread starts by default: advance the clock and call
+        `step`.
+    health : HealthSourcePort, optional
+        The source of failures and heartbeats. The default is a `ReportedHealth`. Use `FaultModel` to inject random
+        failures.
+    policy : str or Policy, default "least-used"
+        The scheduling policy; see `PodScheduler`. A preempting policy, such as "kube-default", evicts lower-priority
+        pods for an unschedulable pod, as in a simulation. Victims get a 30 s grace period, and disruption budgets are
+        respected where possible. Preemption requires repositories that share one state.
+    background : bool, optional
+        Whether a daemon thread runs the checks every 5 s, and other controllers when they are due. The default is True
+        unless `clock` is passed.
+    budgets : iterable of Budget, optional
+        Disruption budgets for drains and evictions, like those of `protect`.
+    namespaces : iterable of Namespace, optional
+        Quotas and limit ranges, as in a simulation. A rejected pod raises AdmissionRefused, which reports the usage and
+        the limit. Deployments create as many pods as are admitted. Requires repositories that share one state.
+    priority_classes : mapping of str to int, optional
+        Priority values by class name, for quotas with the PriorityClass scope.
+    peers : iterable of str, optional
+        The IDs of the other members of a Raft cluster of orchestrators. The default is none.
+    network : NetworkPort, optional
+        The transport between members, such as `LocalNetwork` within one process. Required with `peers`.
+    store : LogStorePort, optional
+        Storage for this member's Raft log. The default is in memory. A member with the store, ID and peers of a crashed
+        member resumes from its state. Without peers, only the log is recovered, because pods and nodes are in the
+        repositories.
+    snapshot_every : int, default 10000
+        The number of log entries after which a snapshot is taken and the log is compacted.
+    compact : bool, optional
+        Whether to drop deleted pods and the state's journal periodically, so that memory levels off. This renumbers the
+        state's pod rows. By default it is on unless you pass repositories or call `add_controller`, because your code
+        may then store rows. Pass True if it does not.
 
-    Safe to call from several threads. close(), or leaving a with block, ends its
-    threads; it still answers after that.
+    Attributes
+    ----------
+    pods : PodRepositoryPort
+        The pod repository.
+    nodes : NodeRepositoryPort
+        The node repository.
+    clock : ClockPort
+        The time source.
+    health : HealthSourcePort
+        The source of failures and heartbeats.
+    metrics : ReportedMetrics or None
+        Receives usage reports for `autoscale`. None if the repositories do not share one state.
+    scheduler : PodScheduler
+        Places pods.
+    autoscaler : AutoScaler
+        Applies the threshold rule.
+    monitor : HealthMonitor
+        Detects failures.
+    healer : SelfHealer
+        Heals failed pods and evacuates failed nodes.
+    consensus : ConsensusManager
+        This member's Raft node.
 
+    Raises
+    ------
+    InputError
+        If `peers` is combined with repositories or lacks a `network`, or if a feature needs a shared state.
+
+    Notes
+    -----
+    With peers, each change to the cluster, such as a binding, scaling step or restart, is a replicated command. The
+    leader proposes it, Raft commits it and every member applies it, so all members hold the same pods and nodes.
+    Followers serve reads, which may be stale, and raise NotLeader for writes. If the leader fails, another member takes
+    over in 5 to 10 s. With ``background=False``, call `step` on every member to drive the cluster; it never blocks.
+
+    Active drains, backoffs and node taints are replicated too, so a new leader continues them. Every `snapshot_every`
+    entries, each member takes a snapshot and keeps only the log from about that point. A restarted or lagging member
+    starts from a snapshot.
+
+    Examples
+    --------
     >>> with KubernetesOrchestrator() as orchestrator:
     ...     pod = Pod("web-1", "web-1", "default", "", PodPhase.PENDING, "nginx:1.27")
     ...     orchestrator.schedule_pod(pod), pod.node_id
@@ -213,11 +265,23 @@ class KubernetesOrchestrator:
     # -- pods and nodes --------------------------------------------------------
 
     def schedule_pod(self, pod: Pod) -> bool:
-        """Put the pod on its best node and say so in `pod`; False, and nothing changed, if none fits.
+        """Bind a pod to the best node that it fits on.
 
-        Under a policy that preempts, others may have to go for it: False all the same, but it is stored as
-        waiting, and placed by the first step after they have gone. Raises AdmissionRefused for a pod that its
-        namespace's quotas or limits keep out; with defaults of a limit range, `pod` says so.
+        Parameters
+        ----------
+        pod : Pod
+            The pod. It is updated in place with its node, its phase and any defaults from a limit range.
+
+        Returns
+        -------
+        bool
+            Whether the pod was bound. If no node fits, nothing changes, unless the policy preempts other pods. The pod
+            is then stored as pending, and is bound by the first step after the victims have terminated.
+
+        Raises
+        ------
+        AdmissionRefused
+            If the pod violates a quota or limit range of its namespace.
         """
         with self._acting():
             self._compact_if_due()
@@ -230,31 +294,77 @@ class KubernetesOrchestrator:
             return placed
 
     def get_pod_status(self, pod_id: str) -> Pod | None:
-        """A snapshot of the pod, None if there is none."""
+        """Look up a pod.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+
+        Returns
+        -------
+        Pod or None
+            A snapshot of the pod, or None if it does not exist.
+        """
         self._catch_up()
         return self.pods.get_pod(pod_id)
 
     def get_node_status(self, node_id: str) -> Node | None:
-        """A snapshot of the node, None if there is none."""
+        """Look up a node.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+
+        Returns
+        -------
+        Node or None
+            A snapshot of the node, or None if it does not exist.
+        """
         self._catch_up()
         return self.nodes.get_node(node_id)
 
-    # -- scaling, healing --------------------------------------------------------
+    # -- scaling and healing -----------------------------------------------------
 
     def configure_autoscaling(self, config: AutoScalingConfig) -> None:
-        """Scale this deployment from now on, by the threshold rule. InputError where the least is above the most."""
+        """Start scaling a deployment with the threshold rule.
+
+        Parameters
+        ----------
+        config : AutoScalingConfig
+            The deployment, replica bounds, targets and cooldowns.
+
+        Raises
+        ------
+        InputError
+            If `min_replicas` is above `max_replicas`.
+        """
         self._decided("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
 
     def check_autoscaling(self) -> None:
-        """Take each deployment one step where its rule says so, and place what waits."""
+        """Apply the threshold rule once to each configured deployment, then place pending pods."""
         with self._acting():
             self.autoscaler.check_autoscaling()
             self.scheduler.schedule_pending()
 
     def drain_node(self, node_id: str) -> bool:
-        """Cordon a node and evict its pods as the disruption budgets allow; each step() goes on with it.
+        """Cordon a node and evict its pods as the disruption budgets allow. Each `step` continues the drain.
 
-        False if there is no such node. Raises InputError where the repositories share no state.
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+
+        Returns
+        -------
+        bool
+            False if the node does not exist.
+
+        Raises
+        ------
+        InputError
+            If the repositories do not share one state.
         """
         with self._acting():
             node = self.nodes.get_node(node_id)
@@ -265,36 +375,83 @@ class KubernetesOrchestrator:
         return True
 
     def get_healing_events(self, limit: int = 100) -> list[SelfHealingEvent]:
-        """The last events, at most `limit`, oldest first."""
+        """Return the most recent healing events.
+
+        Parameters
+        ----------
+        limit : int, default 100
+            The maximum number of events.
+
+        Returns
+        -------
+        list of SelfHealingEvent
+            The events, oldest first.
+        """
         self._catch_up()
         return self.healer.get_healing_events(limit)
 
-    # -- the controllers of simulated runs, live -----------------------------------
+    # -- controllers shared with simulations ---------------------------------------
 
     def deploy(self, name: str, template: Pod, replicas: int = 1) -> None:
-        """Keep so many pods like `template`, called NAME-0, NAME-1, ...; those that are lost are made anew.
+        """Create a Deployment, whose pods are named NAME-0, NAME-1, ... and are replaced when lost.
 
-        Raises InputError for a name that is taken, and where pods and nodes are not kept in one state: controllers
-        read its columns.
+        Parameters
+        ----------
+        name : str
+            The name of the Deployment.
+        template : Pod
+            The template for its pods.
+        replicas : int, default 1
+            The number of pods.
+
+        Raises
+        ------
+        InputError
+            If the name is taken, or if the repositories do not share one state.
         """
         with self._acting():
             self._controllers.deploy(name, template, replicas)
         self._loop.wake()
 
     def scale(self, name: str, replicas: int) -> None:
-        """Give a deployment another number of pods. Raises UnknownName, which says the nearest."""
+        """Set the replica count of a Deployment.
+
+        Parameters
+        ----------
+        name : str
+            The name of the Deployment.
+        replicas : int
+            The number of pods.
+
+        Raises
+        ------
+        UnknownName
+            If the Deployment does not exist. The message suggests the closest name.
+        """
         with self._acting():
             self._controllers.scale(name, replicas)
         self._loop.wake()
 
     def autoscale(self, name: str, hpa: HorizontalPodAutoscaler | None) -> None:
-        """Scale a deployment every 15 s by a HorizontalPodAutoscaler, on what `metrics` is told by reports.
+        """Scale a Deployment every 15 s with a HorizontalPodAutoscaler, based on reported metrics.
 
-        Pods report with `orchestrator.metrics.report_usage("web-0", cpu=0.4, memory=256)`, in cores and MiB,
-        every half minute or so; `autoscaler_conditions` says what came of it. Another one for the same deployment
-        takes the place of the first, and None ends it; the deployment keeps the pods that it has then. One of a
-        simulation will do:
+        Report each pod's usage about every 30 s, in cores and MiB, with ``orchestrator.metrics.report_usage("web-0",
+        cpu=0.4, memory=256)``. `autoscaler_conditions` returns the autoscaler's status.
 
+        Parameters
+        ----------
+        name : str
+            The name of the Deployment.
+        hpa : HorizontalPodAutoscaler or None
+            Replaces any previous autoscaler. None stops autoscaling and keeps the current replica count.
+
+        Raises
+        ------
+        UnknownName
+            If the Deployment does not exist.
+
+        Examples
+        --------
         >>> from k8slab import Pod, PodPhase
         >>> from k8slab.simulation import HorizontalAutoscaler
         >>> with KubernetesOrchestrator() as orchestrator:
@@ -306,7 +463,23 @@ class KubernetesOrchestrator:
         self._loop.wake()
 
     def autoscaler_conditions(self, name: str) -> dict[str, Condition]:
-        """AbleToScale, ScalingActive and ScalingLimited of a deployment's autoscaler, after its last sync."""
+        """Return the status conditions of a Deployment's autoscaler after its last sync.
+
+        Parameters
+        ----------
+        name : str
+            The name of the Deployment.
+
+        Returns
+        -------
+        dict of str to Condition
+            AbleToScale, ScalingActive and ScalingLimited, where set.
+
+        Raises
+        ------
+        UnknownName
+            If the Deployment has no autoscaler.
+        """
         return self._controllers.conditions(name)
 
     def protect(
@@ -317,9 +490,24 @@ class KubernetesOrchestrator:
         min_available: int | str | None = None,
         max_unavailable: int | str | None = None,
     ) -> None:
-        """A disruption budget for a deployment: evictions and drains are held to it. One of the two, as "80%" or 3."""
+        """Add a disruption budget that limits evictions and drains of a Deployment's pods.
+
+        Parameters
+        ----------
+        name : str
+            The name of the budget.
+        deployment : str
+            The name of the Deployment.
+        min_available, max_unavailable : int or str, optional
+            A number of pods such as 3, or a percentage such as "80%". Pass exactly one of the two.
+
+        Raises
+        ------
+        InputError
+            If both or neither of the limits are passed.
+        """
         if (min_available is None) == (max_unavailable is None):
-            raise InputError(f"budget {name!r}: wanted one of min_available and max_unavailable")
+            raise InputError(f"budget {name!r}: expected exactly one of min_available and max_unavailable")
         budget = Budget(name, budget_said(min_available, max_unavailable), workload=deployment)
         self._controllers.protect(budget)
 
@@ -330,21 +518,30 @@ class KubernetesOrchestrator:
         probes: Mapping[str, Probes] | None = None,
         move_after: int | None = None,
     ) -> None:
-        """From now on look after nodes and pods as Kubernetes does, instead of by the rules of the original service.
+        """Replace the basic healing rules with those of Kubernetes.
 
-        A node that is silent for 50 s is Unknown, its pods not ready; it is tainted, at its zone's rate, and pods
-        that don't tolerate that for longer are evicted, after 300 s by default. A container that fails is restarted
-        on its node, with a back-off from 10 s to 5 min. `health` says what is heard from and what failed.
+        A node that is silent for 50 s becomes Unknown, and its pods become unready. It is tainted at its zone's rate
+        limit, and its pods are evicted when their tolerations expire, by default after 300 s. A failed container is
+        restarted on its node with a backoff from 10 s to 5 min. Heartbeats and failures come from `health`.
 
-        detector   : who suspects nodes; by default Kubernetes' own
-        probes     : deployment -> its containers' probes; `report_ill` says that a pod doesn't answer them
-        move_after : so many restarts on one node, and a pod is placed anew; None for never
+        With peers, this applies to all members. The leader monitors health and replicates its decisions. A new leader
+        restarts the heartbeat timeouts, but keeps the taints, eviction deadlines and backoffs.
 
-        In a cluster of several this is so for all of them. Who leads listens, and what it makes of that is an intent;
-        a new leader begins to listen with patience for all, but knows who is tainted, which pods are to go when, and
-        how long each back-off is.
+        Parameters
+        ----------
+        detector : FailureDetector, optional
+            The node failure detector. The default is the lease monitor of Kubernetes.
+        probes : mapping of str to Probes, optional
+            Container probes by Deployment name. Use `report_ill` to make a pod fail them.
+        move_after : int, optional
+            Reschedule a pod after this many restarts on one node. The default is never.
 
-        Raises UnknownName for a deployment that isn't there, StateConflict if this was asked for before.
+        Raises
+        ------
+        UnknownName
+            If `probes` names a Deployment that does not exist.
+        StateConflict
+            If this method has already been called.
         """
         from k8slab.domain.health.detectors import LeaseMonitor
 
@@ -367,35 +564,110 @@ class KubernetesOrchestrator:
             self._heal(*healing)
 
     def quotas(self, namespace: str) -> tuple[ResourceQuota, ...]:
-        """The quotas of a namespace, with what is used of each now. Raises UnknownName for one that has no rules."""
+        """Return the resource quotas of a namespace.
+
+        Parameters
+        ----------
+        namespace : str
+            The name of the namespace.
+
+        Returns
+        -------
+        tuple of ResourceQuota
+            The quotas with their current usage.
+
+        Raises
+        ------
+        InputError
+            If the orchestrator was created without `namespaces`.
+        UnknownName
+            If the namespace has no rules.
+        """
         if self._door is None or self._door.admission is None:
-            raise InputError("no quotas: this orchestrator was given no namespaces")
+            raise InputError("no quotas: this orchestrator was created without namespaces")
         self._catch_up()
         with self._door.state.lock:
             return self._door.admission.quotas(namespace)
 
     def report_ill(self, pod_id: str) -> None:
-        """Say that a pod's application answers no probe from now on, until it is restarted."""
+        """Make a pod fail all its probes until it restarts or `report_well` is called.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+
+        Raises
+        ------
+        StateConflict
+            If `heal_as_kubernetes` has not been called.
+        UnknownName
+            If the pod does not exist.
+        """
         self._controllers.report_ill(pod_id)
         self._loop.wake()
 
     def report_well(self, pod_id: str) -> None:
-        """Say that a pod's application answers again."""
+        """Make a pod pass its probes again.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+
+        Raises
+        ------
+        StateConflict
+            If `heal_as_kubernetes` has not been called.
+        UnknownName
+            If the pod does not exist.
+        """
         self._controllers.report_well(pod_id)
         self._loop.wake()
 
     def controller_rows(self, table: str) -> list[dict[str, Any]]:
-        """The last thousand rows that controllers told in "scaling", "healing", "health" or "events", oldest first.
+        """Return the last 1,000 rows that controllers emitted to a table.
 
-        The columns are those of a simulated run's frames of these names, times in nanoseconds.
+        Parameters
+        ----------
+        table : str
+            A table name, such as "scaling", "healing", "health" or "events".
+
+        Returns
+        -------
+        list of dict
+            The rows, oldest first. The keys are the columns of the simulation frame with the same name, and times are
+            in nanoseconds.
+
+        Raises
+        ------
+        UnknownName
+            If the table does not exist.
         """
         self._catch_up()
         return self._controllers.rows.of(table)
 
     def evict(self, pod_id: str, reason: str = "eviction") -> bool:
-        """End a pod with 30 s of grace; False if a disruption budget forbids it now.
+        """Evict a pod with a 30 s grace period.
 
-        A deployment's pod is made anew at once, any other waits for a node again.
+        A Deployment's pod is replaced immediately. Any other pod becomes pending again.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+        reason : str, default "eviction"
+            The reason to record.
+
+        Returns
+        -------
+        bool
+            False if a disruption budget currently forbids the eviction.
+
+        Raises
+        ------
+        UnknownName
+            If the pod does not exist.
         """
         with self._acting():
             admitted = self._controllers.evict(pod_id, reason)
@@ -403,18 +675,53 @@ class KubernetesOrchestrator:
         return admitted
 
     def drain(self, node_id: str, reason: str = "maintenance") -> None:
-        """Cordon a node and evict its pods, again every 5 s until the budgets have admitted all."""
+        """Cordon a node and evict its pods, retrying every 5 s until the disruption budgets have allowed all.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+        reason : str, default "maintenance"
+            The reason to record.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        """
         with self._acting():
             self._controllers.drain(node_id, reason)
         self._loop.wake()
 
     def uncordon(self, node_id: str) -> None:
-        """Let pods come to a node again, and stop draining it."""
+        """Make a node schedulable again, and cancel any drain.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        """
         with self._acting():
             self._controllers.uncordon(node_id)
 
     def add_controller(self, controller: ControllerPort) -> None:
-        """Run a controller of your own on the same calendar, in the same thread. StateConflict if its name is taken."""
+        """Run a custom controller on the same calendar, and in the same thread, as the built-in ones.
+
+        Parameters
+        ----------
+        controller : ControllerPort
+            The controller to run.
+
+        Raises
+        ------
+        StateConflict
+            If its name is taken.
+        """
         self._state_is_private = False
         self._control.add(controller)
         self._loop.wake()
@@ -427,8 +734,8 @@ class KubernetesOrchestrator:
                 draining = self.healer.draining
                 if self._state is None or self.metrics is None or draining is None:
                     raise InputError(
-                        "deployments, autoscalers and budgets need pods and nodes that are kept in one state: "
-                        "wanted InMemoryPodRepository(state) and InMemoryNodeRepository(state), or neither"
+                        "deployments, autoscalers and budgets require repositories that share one state: "
+                        "pass InMemoryPodRepository(state) and InMemoryNodeRepository(state), or neither"
                     )
                 from k8slab.application.runtime.live_cluster import LiveCluster
 
@@ -442,27 +749,40 @@ class KubernetesOrchestrator:
     # -- consensus ---------------------------------------------------------------
 
     def get_raft_state(self) -> RaftState:
-        """A snapshot of this member of the Raft cluster; one alone leads."""
+        """Return a snapshot of this member's Raft state. A member without peers is always the leader."""
         return self.consensus.get_raft_state()
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
-        """Append to the log; False unless this member leads.
+        """Append an entry to the Raft log.
 
-        Raises InputError for the key "intent" in a cluster of several: that is how decisions are told.
+        Parameters
+        ----------
+        entry : dict
+            The entry to append.
+
+        Returns
+        -------
+        bool
+            False if this member is not the leader.
+
+        Raises
+        ------
+        InputError
+            If there are peers and the entry has the key "intent", which is reserved for replicated commands.
         """
         if self._intents is not None and INTENT in entry:
-            raise InputError(f"an entry with the key {INTENT!r} would be carried out as a decision; use another key")
+            raise InputError(f"the entry key {INTENT!r} is reserved for replicated commands; use another key")
         return self.consensus.append_log_entry(entry)
 
-    # -- a cluster of several ----------------------------------------------------
+    # -- replication -------------------------------------------------------------
 
     @property
     def leads(self) -> bool:
-        """Whether this member decides now."""
+        """Whether this member is currently the Raft leader."""
         return self.consensus.standing[0] is ConsensusRole.LEADER
 
     def _join(self, intents: Intents, network: NetworkPort | None, in_background: bool) -> None:
-        """Become a member of a cluster: what there is to be, the log will say."""
+        """Join a Raft cluster, whose log then determines the state."""
         self.healer.join(intents)
         self.autoscaler.join(intents)
         assert self._controllers is not None
@@ -470,14 +790,14 @@ class KubernetesOrchestrator:
         intents.keep("healing", lambda: deepcopy(self._healing), self._heal_like)
         assert self._state is not None
         assert network is not None
-        # Without threads whoever sends also delivers, so an answer that isn't there yet won't come by waiting.
+        # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
         intents.connect(self.consensus, self._state.lock, self._take_over, INTERVAL_S if in_background else 0.0)
         self.consensus.join(network)
         if in_background:
             self.consensus.start_consensus_protocol()
 
     def _take_over(self) -> None:
-        """Go on where the leader before stopped: all that it decided is known here, not what it had in mind."""
+        """Resume after becoming the leader. Only the previous leader's committed decisions are known."""
         self._add_own_nodes()
         self._controllers.take_over()
         self.autoscaler.hold()
@@ -485,11 +805,11 @@ class KubernetesOrchestrator:
             self._heartbeats.begin_anew()
         for node in self.nodes.list_nodes():
             if node.state is NodeState.NOT_READY:
-                # Noticed by the one before, and perhaps no more than that.
+                # The previous leader may have detected the failure without evacuating the node.
                 self._decided("evacuate_node", self.healer.evacuate_node)(node)
 
     def _decided(self, verb: str, act: Callable[..., None]) -> Callable[..., None]:
-        """Do this, or where several members decide, have it done by all of them."""
+        """Return `act`, or with peers, a function that replicates the named command to all members."""
         return act if self._intents is None else partial(self._intents.decide, verb)
 
     def _acting(self) -> AbstractContextManager[None]:
@@ -500,7 +820,7 @@ class KubernetesOrchestrator:
             self._intents.catch_up()
 
     def _run_due(self) -> float | None:
-        """One turn of the background thread, if this member leads."""
+        """Run one step of the background thread, if this member is the leader."""
         try:
             with self._acting():
                 self._compact_if_due()
@@ -508,10 +828,18 @@ class KubernetesOrchestrator:
         except NotLeader:
             return ELECTION_TIMEOUT_S / ELECTION_TICKS
 
-    # -- the whole -----------------------------------------------------------------
+    # -- statistics and lifecycle --------------------------------------------------
 
     def get_cluster_stats(self) -> dict[str, Any]:
-        """Counts of nodes, pods and kept healing events; utilization in percent of capacity; Raft's role and term."""
+        """Return summary statistics of the cluster.
+
+        Returns
+        -------
+        dict
+            The counts `total_nodes`, `ready_nodes`, `total_pods`, `running_pods`, `failed_pods` and `healing_events`
+            (retained events only); `cpu_utilization` and `memory_utilization` in percent of capacity; and `raft_role`
+            and `raft_term`.
+        """
         self._catch_up()
         nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
         return {
@@ -528,10 +856,10 @@ class KubernetesOrchestrator:
         }
 
     def step(self) -> None:
-        """One control step now: check health, heal, scale, place what waits; other controllers if they are due.
+        """Run one control step: check health, heal, scale, place pending pods, and run other controllers that are due.
 
-        Who fails keeps no other from its turn; its error is logged, and raised after all have had theirs.
-        In a cluster of several, time passes for Raft too, and who doesn't lead only listens.
+        A failing controller does not block the others. Its exception is logged, and is raised after all have run. With
+        peers, this also advances Raft's timers, and followers run no controllers.
         """
         if self._intents is None:
             self._compact_if_due()
@@ -539,7 +867,7 @@ class KubernetesOrchestrator:
             return
         if not self._loop.running:
             self.consensus.pass_time()
-        # Whoever could not decide now, or lost the lead over it, leaves it to whoever leads next.
+        # If this member is not the leader, or loses leadership during the step, the next leader does the work.
         with suppress(NotLeader), self._intents.acting():
             self._compact_if_due()
             self._control.step()
@@ -550,7 +878,7 @@ class KubernetesOrchestrator:
             self._compactor.compact_if_due()
 
     def close(self) -> None:
-        """End the background threads; returns when they have ended."""
+        """Stop the background threads and wait for them to exit."""
         self._loop.stop()
         self.monitor.stop_monitoring()
         self.consensus.stop()
@@ -575,14 +903,14 @@ class KubernetesOrchestrator:
 def _repositories(
     pods: PodRepositoryPort | None, nodes: NodeRepositoryPort | None, clock: ClockPort, intents: Intents | None
 ) -> tuple[PodRepositoryPort, NodeRepositoryPort]:
-    """The given ones, or two on one state; replicated ones where several members decide."""
+    """Return the given repositories, or defaults that share one state. With peers, both are replicated."""
     if intents is None:
         state = ClusterState(clock=clock)
         return pods if pods is not None else InMemoryPodRepository(state), (
             nodes if nodes is not None else InMemoryNodeRepository(state)
         )
     if pods is not None or nodes is not None:
-        raise InputError("a cluster of several orchestrators keeps its own pods and nodes: give peers, or repositories")
+        raise InputError("Raft members store their own pods and nodes: pass peers or repositories, not both")
     from k8slab.infrastructure.replicated import ReplicatedNodes, ReplicatedPods, ReplicatedState
 
     replicated = ReplicatedState(intents)
@@ -600,7 +928,7 @@ def _rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int])
 def _door(pods: PodRepositoryPort, clock: ClockPort) -> AdmittedPods:
     state = state_of(pods)
     if state is None:
-        raise InputError("namespaces need pods that are kept in a state: wanted InMemoryPodRepository(state), or none")
+        raise InputError("namespaces require pods stored in a state: pass InMemoryPodRepository(state), or omit pods")
     from k8slab.application.admission.repository import AdmittedPods
 
     return AdmittedPods(pods, state, clock)
@@ -618,7 +946,7 @@ def _member(
     if intents is None:
         return ConsensusManager(node_id, clock=clock, store=store, snapshot_every=snapshot_every)
     if network is None:
-        raise InputError(f"member {node_id!r} has peers ({', '.join(peers)}) and no network: give LocalNetwork()")
+        raise InputError(f"member {node_id!r} has peers ({', '.join(peers)}) but no network: pass LocalNetwork()")
     config = RaftConfig(election_ticks=ELECTION_TICKS, pre_vote=True, check_quorum=True, forward_proposals=False)
     return ConsensusManager(
         node_id, peers=peers, store=store, apply=intents.committed, restore=intents.restored,
@@ -631,7 +959,13 @@ _instance: KubernetesOrchestrator | None = None
 
 
 def get_kubernetes_orchestrator() -> KubernetesOrchestrator:
-    """The process's one orchestrator, made when first asked for, by whichever thread is first."""
+    """Return the process-wide orchestrator, creating it on first use. Thread-safe.
+
+    Returns
+    -------
+    KubernetesOrchestrator
+        The shared instance, with default settings.
+    """
     global _instance
     with _INSTANCE_LOCK:
         if _instance is None:

@@ -1,4 +1,4 @@
-"""The services: decide by pure rules, act through the ports. Each loads when it is first asked for."""
+"""Application services, which decide with pure domain rules and act through ports. Names are imported lazily."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The adapters: repositories in memory, clocks, sources of health."""
+"""Adapters for the ports: in-memory repositories, clocks, health sources and a local network."""
 
 from k8slab._lazy import lazy_getattr
 from k8slab.infrastructure.clocks import VirtualClock, WallClock

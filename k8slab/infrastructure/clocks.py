@@ -1,4 +1,4 @@
-"""The clocks: the only modules that know the time are here."""
+"""The wall clock and the virtual clock. Other modules get the time from these."""
 
 from __future__ import annotations
 
@@ -9,27 +9,40 @@ from k8slab.domain.instants import SECOND_NS
 
 
 class WallClock:
-    """The time of day as it was when this began, and what has passed since.
+    """Real time, measured as the system time at construction plus the monotonic time since.
 
-    Setting the system's clock moves neither timers nor the patience with silent nodes: upstream's are monotonic too.
+    As in Kubernetes, changing the system clock affects neither timers nor heartbeat timeouts.
     """
 
     def __init__(self) -> None:
         self._began_ns = time.time_ns() - time.monotonic_ns()
 
     def now(self) -> int:
-        """Nanoseconds since 1970."""
+        """Return the time in nanoseconds since the Unix epoch."""
         return self._began_ns + time.monotonic_ns()
 
     def sleep_until(self, at_ns: int) -> None:
-        """Return once it is `at_ns`; at once if that is past."""
+        """Block until a given time.
+
+        Parameters
+        ----------
+        at_ns : int
+            Nanoseconds since the Unix epoch. A time in the past returns immediately.
+        """
         while (left_ns := at_ns - self.now()) > 0:
             time.sleep(left_ns / SECOND_NS)
 
 
 class VirtualClock:
-    """Time that stands still until it is told to move, and then jumps.
+    """A clock that moves only when it is advanced.
 
+    Parameters
+    ----------
+    start_ns : int, default 0
+        The initial time, in nanoseconds since the Unix epoch.
+
+    Examples
+    --------
     >>> clock = VirtualClock()
     >>> clock.advance(1.5); clock.now()
     1500000000
@@ -40,16 +53,28 @@ class VirtualClock:
         self._now_ns = start_ns
 
     def now(self) -> int:
-        """Nanoseconds since 1970."""
+        """Return the time in nanoseconds since the Unix epoch."""
         return self._now_ns
 
     def sleep_until(self, at_ns: int) -> None:
-        """Make it `at_ns`, unless that is past."""
+        """Jump to a given time without blocking.
+
+        Parameters
+        ----------
+        at_ns : int
+            Nanoseconds since the Unix epoch. A time in the past has no effect.
+        """
         with self._lock:
             self._now_ns = max(self._now_ns, at_ns)
 
     def advance(self, seconds: float) -> None:
-        """Let so many seconds pass."""
-        assert seconds >= 0, f"time can't go back by {-seconds} s"
+        """Move the clock forward.
+
+        Parameters
+        ----------
+        seconds : float
+            The time to add. Must not be negative.
+        """
+        assert seconds >= 0, f"cannot move the clock back by {-seconds} s"
         with self._lock:
             self._now_ns += round(seconds * SECOND_NS)

@@ -1,11 +1,11 @@
-"""The contract of the repositories as code: run it on your own adapter.
+"""Contract tests for the repository ports, which you can run on your own adapter.
 
     from k8slab.infrastructure.contract import check_node_repository, check_pod_repository
 
     check_pod_repository(lambda: MyPodRepository(tmp_path / "pods.db"))
 
-Each check makes repositories with the function that it is given, which must give an empty
-one at each call, and raises AssertionError with a sentence about the first thing that isn't so.
+The factory must return an empty repository on each call. A check raises AssertionError with a description of the first
+violation.
 """
 
 from __future__ import annotations
@@ -24,7 +24,18 @@ _EACH: Final = 25
 
 
 def check_pod_repository(make: Callable[[], PodRepositoryPort]) -> None:
-    """Assert that an adapter keeps the contract of PodRepositoryPort. `make` gives an empty repository."""
+    """Check that an adapter satisfies the contract of PodRepositoryPort.
+
+    Parameters
+    ----------
+    make : callable
+        Returns a new, empty repository on each call.
+
+    Raises
+    ------
+    AssertionError
+        At the first violation.
+    """
     _pods_come_back(make())
     _pods_are_listed(make())
     _pods_are_replaced_and_deleted(make())
@@ -35,7 +46,18 @@ def check_pod_repository(make: Callable[[], PodRepositoryPort]) -> None:
 
 
 def check_node_repository(make: Callable[[], NodeRepositoryPort]) -> None:
-    """Assert that an adapter keeps the contract of NodeRepositoryPort. `make` gives an empty repository."""
+    """Check that an adapter satisfies the contract of NodeRepositoryPort.
+
+    Parameters
+    ----------
+    make : callable
+        Returns a new, empty repository on each call.
+
+    Raises
+    ------
+    AssertionError
+        At the first violation.
+    """
     _nodes_come_back(make())
     _nodes_are_listed_and_replaced(make())
     _nodes_are_snapshots(make())
@@ -59,7 +81,7 @@ def _pod(pod_id: str, **changes: Any) -> Pod:
 
 
 def _full_pod() -> Pod:
-    """Every field unlike its default, and amounts finer than a milli or a byte."""
+    """Return a pod with no default field values, and with amounts finer than one mCPU or byte."""
     return _pod(
         "p",
         node_id="a-node-unknown-here",
@@ -104,14 +126,14 @@ def _pods_are_replaced_and_deleted(repo: PodRepositoryPort) -> None:
     _expect_same(repo.get_pod("first"), changed, "get_pod of a pod that was saved again")
     repo.update_pod_phase("first", PodPhase.FAILED)
     changed.phase = PodPhase.FAILED
-    _expect_same(repo.get_pod("first"), changed, "get_pod after update_pod_phase, which changes the phase alone,")
+    _expect_same(repo.get_pod("first"), changed, "get_pod after update_pod_phase, which must change only the phase,")
     repo.update_pod_phase("nobody", PodPhase.RUNNING)
     _expect(repo.get_pod("nobody"), None, "get_pod after update_pod_phase of an id that was never saved")
-    _expect(repo.delete_pod("first"), True, "delete_pod of a pod that is there")
-    _expect(repo.delete_pod("first"), False, "delete_pod of a pod that is gone")
+    _expect(repo.delete_pod("first"), True, "delete_pod of an existing pod")
+    _expect(repo.delete_pod("first"), False, "delete_pod of a deleted pod")
     _expect(repo.get_pod("first"), None, "get_pod of a pod that was deleted")
     repo.save_pod(_pod("first"))
-    _expect([pod.pod_id for pod in repo.list_pods()], ["second", "first"], "list_pods after deleting and saving anew")
+    _expect([pod.pod_id for pod in repo.list_pods()], ["second", "first"], "list_pods after deleting and saving again")
 
 
 def _pods_are_snapshots(repo: PodRepositoryPort) -> None:
@@ -137,7 +159,7 @@ def _node(node_id: str, **changes: Any) -> Node:
 
 
 def _full_node() -> Node:
-    """Every field unlike its default: overcommitted, with pods that nobody knows and amounts finer than a milli."""
+    """Return an overcommitted node with no default field values, unknown pods and amounts finer than one mCPU."""
     return _node(
         "n",
         state=NodeState.CORDONED,
@@ -173,7 +195,7 @@ def _nodes_are_listed_and_replaced(repo: NodeRepositoryPort) -> None:
     _expect_same(repo.get_node("z"), changed, "get_node of a node that was saved again")
     repo.update_node_resources("z", cpu_used=0.1234567, memory_used=33.3)
     changed.cpu_used, changed.memory_used = 0.1234567, 33.3
-    _expect_same(repo.get_node("z"), changed, "get_node after update_node_resources, which changes the usage alone,")
+    _expect_same(repo.get_node("z"), changed, "get_node after update_node_resources, which must change only usage,")
     repo.update_node_resources("nobody", 1.0, 1.0)
     _expect(repo.get_node("nobody"), None, "get_node after update_node_resources of an id that was never saved")
 
@@ -194,23 +216,23 @@ def _nodes_are_snapshots(repo: NodeRepositoryPort) -> None:
         _expect_same(repo.get_node("n"), _full_node(), f"get_node, after the object {what} was changed and not saved,")
 
 
-# -- both ------------------------------------------------------------------------
+# -- shared helpers --------------------------------------------------------------
 
 
 def _expect(found: object, wanted: object, what: str) -> None:
     if found != wanted:
-        raise AssertionError(f"{what}: {found!r}, wanted {wanted!r}")
+        raise AssertionError(f"{what}: got {found!r}, expected {wanted!r}")
 
 
 def _expect_same(found: Pod | Node | None, wanted: Pod | Node, what: str) -> None:
     if found is None:
-        raise AssertionError(f"{what}: None, wanted {wanted!r}")
+        raise AssertionError(f"{what}: got None, expected {wanted!r}")
     for field in fields(wanted):
-        _expect(getattr(found, field.name), getattr(wanted, field.name), f"{what} gives another {field.name}")
+        _expect(getattr(found, field.name), getattr(wanted, field.name), f"{what} returns a wrong {field.name}")
 
 
 def _in_threads(save: Callable[[int], None]) -> None:
-    """Save from several threads at once; what one of them raises is raised here."""
+    """Call `save` from several threads at once. Raises AssertionError if any call raises."""
     raised: list[Exception] = []
 
     def run(numbers: Sequence[int]) -> None:

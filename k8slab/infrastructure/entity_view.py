@@ -1,18 +1,17 @@
-"""Pods and nodes read from the columns of a state, and written to them: what both in-memory repositories share.
+"""Convert between `Pod` and `Node` objects and the columns of a state, for both in-memory repositories.
 
-Columns hold exact integers; an entity's floats, its image or its heartbeat have no column. So
-the last value that was saved is kept beside the row, and each of its fields stands for as long
-as it says what the column says: 0.0004 cores come back as such while the column holds 1 mCPU.
+The columns hold exact integers, and have no place for an entity's floats, image or heartbeat. The last saved object is
+therefore stored next to its row, and each of its fields is returned while it agrees with the column. For example,
+0.0004 cores is returned unchanged while the column holds 1 mCPU.
 
-Who is where is said by the pods. What a node's own `pods` and `cpu_used` say beyond that:
+Pods determine placement. A saved node's `pods` and `cpu_used` are interpreted as follows:
 
-- Usage above what its listed pods request is the node's foreign usage.
-- A listed pod that isn't bound to the node is a claim: its share is foreign usage until the pod
-  itself is saved or deleted, and so says where it is. So a service may save the node before the
-  pod or after it, and the pod is charged once.
-- A bound pod that isn't listed is charged on top: the node was saved before the pod was moved.
-- A pod saved as on a node that isn't known waits for the node to be saved, and charges it then.
-- Pods and usage that are as they were read say nothing new: since then pods may have come and gone.
+- Usage above the requests of its listed pods is stored as usage not attributed to a pod (`foreign`).
+- A listed pod that is not bound to the node is a claim. Its share counts as unattributed usage until the pod is saved
+  or deleted. A service can therefore save the node and the pod in either order, and the pod is counted once.
+- A bound pod that is not listed is counted in addition, because the node was saved before the pod moved.
+- A pod saved on an unknown node is bound and counted when that node is saved.
+- If `pods` and usage are unchanged since the node was read, they are ignored, because they may be stale.
 """
 
 from __future__ import annotations
@@ -50,17 +49,17 @@ from k8slab.state import ClusterState
 from k8slab.units import bytes_to_mib, milli_to_cores
 
 _ENDED: Final = (PodPhase.SUCCEEDED, PodPhase.FAILED)
-# Beside a node's fields, unseen by what compares or copies them: where it was read, and what it said of its usage.
+# A hidden attribute of a node, ignored by comparison and `replace`: its origin and its usage when it was read.
 _READ: Final = "_read"
 
 
 @dataclass
 class Records:
-    """What has no column.
+    """Entity data that has no column.
 
-    pods, nodes : by row, the value last saved, or first made of the columns
-    claims      : by node row, the listed pods that aren't bound to the node
-    stranded    : by the id of a node that isn't known, the rows of the pods saved as on it
+    pods, nodes : by row, the object last saved, or first built from the columns
+    claims      : by node row, the listed pods that are not bound to the node
+    stranded    : by the ID of an unknown node, the rows of the pods saved on it
     """
 
     pods: dict[int, Pod] = field(default_factory=dict)
@@ -73,7 +72,7 @@ _RECORDS: Final[WeakKeyDictionary[ClusterState, Records]] = WeakKeyDictionary()
 
 
 class EntityWindow:
-    """Entities in and out of a state. All windows on one state show the same."""
+    """Reads and writes the entities of a state. All views of one state show the same data."""
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state
@@ -84,11 +83,11 @@ class EntityWindow:
 
     @property
     def records(self) -> Records:
-        """What all windows on this state keep beside its columns."""
+        """The data without columns that all views of this state share."""
         return self._records
 
     def prepare_compaction(self, rows: RowMap) -> None:
-        """Renumber the saved pods. All windows on the state share the result."""
+        """Renumber the saved pods. All views of the state share the result."""
         records = self._records
         records.pods = rows.rekey(records.pods)
         stranded = {node: set(rows.renumber(pods).tolist()) for node, pods in records.stranded.items()}
@@ -97,9 +96,9 @@ class EntityWindow:
     # -- pods ----------------------------------------------------------------
 
     def save_pod(self, pod: Pod) -> None:
-        """Add the pod or bring its row up to date, and put it where it says it is.
+        """Add or update a pod, and bind it to the node that it names.
 
-        A succeeded pod holds nothing; a failed one keeps its resources for its restart.
+        A succeeded pod releases its resources. A failed pod keeps them for its restart.
         """
         check_pod(pod)
         with self.state.lock:
@@ -113,7 +112,7 @@ class EntityWindow:
             self._records.pods[row] = replace(pod, labels=dict(pod.labels), tolerations=list(pod.tolerations))
 
     def delete_pod(self, pod_id: str) -> bool:
-        """Remove the pod, wherever it is; False if there is none."""
+        """Delete a pod. Return False if it does not exist."""
         with self.state.lock:
             row = self.state.pod_row(pod_id)
             if row < 0:
@@ -125,13 +124,13 @@ class EntityWindow:
             return True
 
     def get_pod(self, pod_id: str) -> Pod | None:
-        """A fresh value, None if there is none."""
+        """Return a copy of a pod, or None if it does not exist."""
         with self.state.lock:
             row = self.state.pod_row(pod_id)
             return None if row < 0 else self._pods(np.array([row]))[0]
 
     def list_pods(self, namespace: str | None = None) -> list[Pod]:
-        """Fresh values in the order added, of one namespace if it is given."""
+        """Return copies of the pods in insertion order, optionally for one namespace."""
         with self.state.lock:
             pods = self._pods(np.flatnonzero(self.state.pod_alive))
         return [pod for pod in pods if namespace is None or pod.namespace == namespace]
@@ -165,7 +164,7 @@ class EntityWindow:
         return row
 
     def _place(self, row: int, pod: Pod) -> None:
-        """Bind, unbind or end a pod, so that its row says what the pod says. What was observed is never refused."""
+        """Bind, unbind or finish a pod so that its row matches `pod`. Capacity is not checked for observed state."""
         state, code = self.state, POD_PHASES.index(pod.phase)
         target = state.node_row(pod.node_id) if pod.node_id else -1
         wanted = -1 if pod.phase is PodPhase.SUCCEEDED else target
@@ -222,14 +221,14 @@ class EntityWindow:
         )
 
     def _created(self, columns: PodColumns, index: int) -> datetime:
-        """When the pod began to run, or if it didn't yet, is first looked at: no column says when it came."""
+        """Return the pod's start time, or the current time if it has not started. No column holds creation times."""
         clock, began_ns = self.state.clock, int(columns.started_ns[index])
         if began_ns == NOT_STARTED and clock is None:
             return utc_now()
         return from_ns(began_ns if clock is None else min(began_ns, clock.now()))
 
     def _node_id(self, row: int, saved: Pod, phase: PodPhase) -> str:
-        """Where the pod is; of one that ended, where it was; of one saved as on a node not known here, that one."""
+        """Return the pod's current node, its last node if it finished, or the unknown node that it was saved on."""
         held, last = int(self.state.pod_node[row]), int(self.state.pod_last_node[row])
         if held >= 0:
             return self.state.node_name(held)
@@ -240,13 +239,13 @@ class EntityWindow:
     # -- nodes ---------------------------------------------------------------
 
     def says_usage(self, node: Node) -> bool:
-        """Whether the node says anything of its pods and usage but what was read here."""
+        """Return whether the node's pods or usage differ from what this view returned for it."""
         return vars(node).get(_READ) != (id(self._records), *_usage_of(node))
 
     def save_node(self, node: Node, with_usage: bool) -> None:
-        """Add the node or bring its row up to date. Moves no pod, but for those that waited for it to be known.
+        """Add or update a node. The only pods that move are those saved on it while it was unknown.
 
-        with_usage : what `says_usage` says; without, pods and usage of a node that is there stay as they are
+        `with_usage` is the result of `usage_changed`. If it is false, an existing node keeps its pods and usage.
         """
         check_node(node)
         with self.state.lock:
@@ -258,13 +257,13 @@ class EntityWindow:
             self._records.nodes[row] = _copy_of(node)
 
     def get_node(self, node_id: str) -> Node | None:
-        """A fresh value, None if there is none."""
+        """Return a copy of a node, or None if it does not exist."""
         with self.state.lock:
             row = self.state.node_row(node_id)
             return None if row < 0 else self._node(row, self.state.node_columns(), self.state.pods_on(row).tolist())
 
     def list_nodes(self) -> list[Node]:
-        """Fresh values in the order added."""
+        """Return copies of the nodes in insertion order."""
         with self.state.lock:
             columns = self.state.node_columns()
             held: dict[int, list[int]] = {}
@@ -300,7 +299,7 @@ class EntityWindow:
         return row
 
     def _take_usage(self, row: int, node: Node) -> None:
-        """What the node's listed pods don't explain of its usage is foreign."""
+        """Store the usage that the node's listed pods do not explain as unattributed usage."""
         listed, used = set(node.pods), used_of(node)
         bound = {self.state.pod_name(pod_row): pod_row for pod_row in self.state.pods_on(row).tolist()}
         explained = self.state.pod_request[[bound[name] for name in bound if name in listed]].sum(axis=0)
@@ -313,7 +312,7 @@ class EntityWindow:
             del self._records.claims[row]
 
     def _settle_claims(self, pod_id: str, request: Ints) -> None:
-        """A pod speaks for itself now: its share of the usage of nodes that listed it is foreign no more."""
+        """Remove the claims on a pod, and subtract its request from those nodes' unattributed usage."""
         for row, claimed in list(self._records.claims.items()):
             if pod_id not in claimed:
                 continue
@@ -352,7 +351,7 @@ class EntityWindow:
         return node
 
     def _pods_listed(self, row: int, saved: Node, held: Iterable[int]) -> list[str]:
-        """The node's pods as they were listed, claims included, then those bound since."""
+        """Return the node's pods in their saved order, including claims, followed by pods bound since."""
         bound = dict.fromkeys(self.state.pod_name(pod_row) for pod_row in held)
         here = bound.keys() | self._records.claims.get(row, set())
         listed = [name for name in saved.pods if name in here]
@@ -362,7 +361,7 @@ class EntityWindow:
 
 
 def _pod_of_columns(columns: PodColumns, index: int, created_at: datetime) -> Pod:
-    """A pod that came by a verb of the state, or from a description: the rest of its fields are made up once."""
+    """Build a Pod for a row that was added directly to the state, with defaults for the other fields."""
     name = columns.names[index]
     cpu = milli_to_cores(int(columns.requests[index, columns.schema.index(CPU)]))
     memory = bytes_to_mib(int(columns.requests[index, columns.schema.index(MEMORY)]))
@@ -399,7 +398,7 @@ def _copy_of(node: Node) -> Node:
 
 
 def _exact(saved: float, column: int, to_int: Callable[[float, str], int], back: Callable[[int], float]) -> float:
-    """The float as it was saved while it says what the column says, else the column's."""
+    """Return the saved float if it still agrees with the column, and otherwise the column's value."""
     return saved if to_int(saved, "a saved amount") == column else back(column)
 
 

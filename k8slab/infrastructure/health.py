@@ -1,4 +1,4 @@
-"""Where news of pods and nodes come from: what they report, or a model of how they fail."""
+"""Sources of pod and node health: explicit reports, or a random fault model."""
 
 from __future__ import annotations
 
@@ -15,16 +15,20 @@ from k8slab.domain.models import Node, Pod
 from k8slab.domain.ports import TimePort
 from k8slab.errors import InputError
 
-# As long as a member of a cluster may come to lead, and heal what was reported before.
+# Long enough for a member to become the leader and act on earlier reports.
 FRESH_NS: Final = 60 * SECOND_NS
 
 
 class ReportedHealth:
-    """Real reports: a pod fails when someone says so, a node lives while someone says so.
+    """A health source that is driven by reported pod failures and node heartbeats.
 
-    beating : ids of nodes that beat by themselves, as long as this process lives
-    clock   : of a member of a cluster, which is told of failures but not asked for them while another leads. Then a
-              report has no effect after a minute, or once the pod was restarted; without a clock it waits
+    Parameters
+    ----------
+    beating : iterable of str, optional
+        The IDs of nodes that send heartbeats automatically while this process runs.
+    clock : TimePort, optional
+        Pass a clock for a Raft member, which receives reports but does not collect them as a follower. A failure report
+        then expires after one minute, or when the pod restarts. Without a clock, it is kept until collected.
     """
 
     def __init__(self, beating: Iterable[str] = (), clock: TimePort | None = None) -> None:
@@ -35,7 +39,13 @@ class ReportedHealth:
         self._failed: dict[str, int] = {}
 
     def report_failure(self, pod_id: str) -> None:
-        """Say that a running pod has failed."""
+        """Report that a running pod has failed.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+        """
         with self._lock:
             self._failed.pop(pod_id, None)
             self._failed[pod_id] = now_ns = NEVER if self._clock is None else self._clock.now()
@@ -44,44 +54,94 @@ class ReportedHealth:
                 del self._failed[oldest]
 
     def report_heartbeat(self, node_id: str) -> None:
-        """Say that a node lives, once."""
+        """Report one heartbeat from a node.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+        """
         with self._lock:
             self._heard.add(node_id)
 
     def silence(self, node_id: str) -> None:
-        """Let a node beat by itself no longer."""
+        """Stop a node's automatic heartbeats, and discard any heartbeat that has not been collected.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+        """
         with self._lock:
             self._beating.discard(node_id)
             self._heard.discard(node_id)
 
     def failed_pods(self, running: Sequence[Pod], now_ns: int) -> Collection[str]:
-        """The running pods reported since the last call; a report about any other pod has no effect."""
+        """Collect the failures reported since the last call.
+
+        Parameters
+        ----------
+        running : sequence of Pod
+            The running pods. Reports about other pods are discarded.
+        now_ns : int
+            The current time in nanoseconds.
+
+        Returns
+        -------
+        collection of str
+            The IDs of the failed pods.
+        """
         with self._lock:
             reported, self._failed = self._failed, {}
         failed = {pod_id: at_ns for pod_id, at_ns in reported.items() if now_ns - at_ns <= FRESH_NS}
-        # Without a report nobody looks at the pods, which may be made only when looked at.
+        # Do not iterate over `running` without a report, because it may build its pods lazily.
         return {pod.pod_id for pod in running if _began(pod) <= failed.get(pod.pod_id, -1)} if failed else ()
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
-        """The nodes that beat, and those reported since the last call."""
+        """Collect the heartbeats since the last call, including automatic ones.
+
+        Parameters
+        ----------
+        nodes : sequence of Node
+            The nodes to check.
+        now_ns : int
+            The current time in nanoseconds. Unused.
+
+        Returns
+        -------
+        collection of str
+            The IDs of the nodes that sent a heartbeat.
+        """
         with self._lock:
             heard, self._heard = self._heard | self._beating, set()
         return heard.intersection(node.node_id for node in nodes)
 
 
 def _began(pod: Pod) -> int:
-    """When the pod was restarted last, 0 if it never was."""
+    """Return the time of the pod's last restart, or 0 if it has not restarted."""
     return 0 if pod.last_restart is None else to_ns(pod.last_restart)
 
 
 class FaultModel:
-    """Pods fail and nodes fall silent at random, each after a time that is exponential.
+    """A health source in which pods fail and nodes go silent after exponentially distributed times.
 
-    pod_mtbf_s, node_mtbf_s : mean seconds between the failures of one pod, of one node
-    repair_s                : how long a node stays silent
-    seed                    : what happens is a function of it, and of when it is asked
+    Every node that is not silent sends heartbeats. Nothing fails before the first call.
 
-    Every node but the silent ones beats. Nothing fails before the first call.
+    Parameters
+    ----------
+    pod_mtbf_s : float, default inf
+        The mean time between failures of one pod, in seconds.
+    node_mtbf_s : float, default inf
+        The mean time between failures of one node, in seconds.
+    repair_s : float, default 300.0
+        How long a failed node stays silent, in seconds.
+    seed : int, default 0
+        The random seed. Failures depend on it and on the times of the calls.
+
+    Raises
+    ------
+    InputError
+        If a mean time between failures is not positive.
     """
 
     def __init__(
@@ -94,19 +154,32 @@ class FaultModel:
     ) -> None:
         for name, mean in (("pod_mtbf_s", pod_mtbf_s), ("node_mtbf_s", node_mtbf_s)):
             if not mean > 0:
-                raise InputError(f"{name}={mean!r}: wanted a mean time in seconds above 0")
+                raise InputError(f"{name}={mean!r}: expected a mean time in seconds above 0")
         self._lock = threading.Lock()
         self._pod_mtbf_s = pod_mtbf_s
         self._node_mtbf_s = node_mtbf_s
         self._repair_ns = round(repair_s * SECOND_NS)
-        # A generator each, so that the number of pods doesn't shift the nodes' draws.
+        # Use separate generators, so that the number of pods does not affect node failures.
         self._pod_dice, self._node_dice = map(np.random.default_rng, np.random.SeedSequence(seed).spawn(2))
         self._pods_asked_ns: int | None = None
         self._nodes_asked_ns: int | None = None
         self._silent_until_ns: dict[str, int] = {}
 
     def failed_pods(self, running: Sequence[Pod], now_ns: int) -> Collection[str]:
-        """The pods that failed since the last call."""
+        """Draw the pod failures since the last call.
+
+        Parameters
+        ----------
+        running : sequence of Pod
+            The running pods.
+        now_ns : int
+            The current time in nanoseconds.
+
+        Returns
+        -------
+        collection of str
+            The IDs of the failed pods.
+        """
         with self._lock:
             chance = _chance(self._pods_asked_ns, now_ns, self._pod_mtbf_s)
             self._pods_asked_ns = now_ns
@@ -116,7 +189,20 @@ class FaultModel:
             return {pod.pod_id for pod, draw in zip(running, draws, strict=True) if draw < chance}
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
-        """The nodes that aren't silent now."""
+        """Draw the node failures since the last call, and return the nodes that are not silent.
+
+        Parameters
+        ----------
+        nodes : sequence of Node
+            The nodes to check.
+        now_ns : int
+            The current time in nanoseconds.
+
+        Returns
+        -------
+        collection of str
+            The IDs of the nodes that sent a heartbeat.
+        """
         with self._lock:
             chance = _chance(self._nodes_asked_ns, now_ns, self._node_mtbf_s)
             self._nodes_asked_ns = now_ns
@@ -128,7 +214,7 @@ class FaultModel:
 
 
 def _chance(before_ns: int | None, now_ns: int, mean_s: float) -> float:
-    """The chance to fail between two instants: 1 - exp(-time / mean)."""
+    """Return the probability of a failure between two times: 1 - exp(-elapsed / mean)."""
     if before_ns is None:
         return 0.0
     return -math.expm1(-(now_ns - before_ns) / SECOND_NS / mean_s)

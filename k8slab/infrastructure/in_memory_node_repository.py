@@ -1,4 +1,4 @@
-"""Nodes in memory: the NodeRepositoryPort as a window on a state."""
+"""An in-memory NodeRepositoryPort backed by a `ClusterState`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,20 @@ from k8slab.state import ClusterState
 
 
 class InMemoryNodeRepository:
-    """Keeps nodes in the columns of a state, its own or one that it shares with a pod repository.
+    """Stores nodes in the columns of a state. Thread-safe.
 
-    On a shared state a node's `pods` are those bound to it, and its usage is their
-    requests and what was saved beyond them. Thread-safe.
+    If a pod repository shares the state, a node's `pods` are the pods bound to it, and its usage is their requests plus
+    any additional usage that was saved.
+
+    Parameters
+    ----------
+    state : ClusterState, optional
+        The state to use. The default is a new one.
+
+    Attributes
+    ----------
+    state : ClusterState
+        The backing state.
     """
 
     def __init__(self, state: ClusterState | None = None) -> None:
@@ -19,22 +29,52 @@ class InMemoryNodeRepository:
         self._window = EntityWindow(self.state)
 
     def save_node(self, node: Node) -> None:
-        """Keep this node. Raises InputError for an amount that is no number.
+        """Add or update a node.
 
-        Of one that was read here, `pods` and usage count if either was changed: else they stay as they are by now.
+        Parameters
+        ----------
+        node : Node
+            The node. If it was read from this repository and neither `pods` nor usage was modified, the stored values
+            of both are kept.
+
+        Raises
+        ------
+        InputError
+            If an amount is not a number.
         """
         self._window.save_node(node, self._window.says_usage(node))
 
     def get_node(self, node_id: str) -> Node | None:
-        """A fresh value of the node, None if there is none."""
+        """Look up a node.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node.
+
+        Returns
+        -------
+        Node or None
+            A copy of the node, or None if it does not exist.
+        """
         return self._window.get_node(node_id)
 
     def list_nodes(self) -> list[Node]:
-        """Fresh values of all nodes, in the order first saved."""
+        """Return copies of all nodes, in the order first saved."""
         return self._window.list_nodes()
 
     def update_node_resources(self, node_id: str, cpu_used: float, memory_used: float) -> None:
-        """Set the usage (cores, MiB) alone. A node that isn't there stays so."""
+        """Set only the usage of a node.
+
+        Parameters
+        ----------
+        node_id : str
+            The ID of the node. An unknown ID is ignored.
+        cpu_used : float
+            CPU usage in cores.
+        memory_used : float
+            Memory usage in MiB.
+        """
         with self.state.lock:
             node = self.get_node(node_id)
             if node is not None:

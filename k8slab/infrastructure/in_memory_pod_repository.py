@@ -1,4 +1,4 @@
-"""Pods in memory: the PodRepositoryPort as a window on a state."""
+"""An in-memory PodRepositoryPort backed by a `ClusterState`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,20 @@ from k8slab.state import ClusterState
 
 
 class InMemoryPodRepository:
-    """Keeps pods in the columns of a state, its own or one that it shares with a node repository.
+    """Stores pods in the columns of a state. Thread-safe.
 
-    On a shared state, a pod saved as on a node is charged to the node, and a pod that
-    is deleted or moved gives its resources back, without more ado. Thread-safe.
+    If a node repository shares the state, saving a pod on a node adds its requests to the node's usage, and deleting or
+    moving the pod releases them.
+
+    Parameters
+    ----------
+    state : ClusterState, optional
+        The state to use. The default is a new one.
+
+    Attributes
+    ----------
+    state : ClusterState
+        The backing state.
     """
 
     def __init__(self, state: ClusterState | None = None) -> None:
@@ -19,23 +29,75 @@ class InMemoryPodRepository:
         self._window = EntityWindow(self.state)
 
     def save_pod(self, pod: Pod) -> None:
-        """Keep this pod. Raises InputError for a request that is negative, or no number."""
+        """Add or update a pod.
+
+        Parameters
+        ----------
+        pod : Pod
+            The pod to store.
+
+        Raises
+        ------
+        InputError
+            If a request is negative or not a number.
+        """
         self._window.save_pod(pod)
 
     def get_pod(self, pod_id: str) -> Pod | None:
-        """A fresh value of the pod, None if there is none."""
+        """Look up a pod.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+
+        Returns
+        -------
+        Pod or None
+            A copy of the pod, or None if it does not exist.
+        """
         return self._window.get_pod(pod_id)
 
     def list_pods(self, namespace: str | None = None) -> list[Pod]:
-        """Fresh values of all pods, or of a namespace's, in the order first saved."""
+        """List pods in the order first saved.
+
+        Parameters
+        ----------
+        namespace : str, optional
+            List only this namespace. The default is all namespaces.
+
+        Returns
+        -------
+        list of Pod
+            Copies of the pods.
+        """
         return self._window.list_pods(namespace)
 
     def delete_pod(self, pod_id: str) -> bool:
-        """Forget the pod; False if there is none."""
+        """Delete a pod.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+
+        Returns
+        -------
+        bool
+            False if the pod does not exist.
+        """
         return self._window.delete_pod(pod_id)
 
     def update_pod_phase(self, pod_id: str, phase: PodPhase) -> None:
-        """Set the phase alone. A pod that isn't there stays so."""
+        """Set only the phase of a pod.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod. An unknown ID is ignored.
+        phase : PodPhase
+            The new phase.
+        """
         with self.state.lock:
             pod = self.get_pod(pod_id)
             if pod is not None:

@@ -1,4 +1,4 @@
-"""A network within one process: the NetworkPort for clusters of facades, with faults for those who want them."""
+"""An in-process NetworkPort for clusters of orchestrators, with optional message loss and partitions."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from k8slab.errors import InputError
 
 
 class _Line(LinePort):
-    """A member for as long as no other has its name.
+    """A member's connection, which is valid until another member joins under the same name.
 
-    heard : by name, whom it heard last: those are who it speaks to
+    `peers` maps each name to the connection last heard from. Messages go only to that connection.
     """
 
     def __init__(self, network: LocalNetwork, member: str, receive: Callable[[Envelope], None]) -> None:
@@ -34,25 +34,37 @@ class _Line(LinePort):
 
 
 class LocalNetwork(NetworkPort):
-    """Delivers messages in the order they were sent, in the thread that sends, before `send` returns.
+    """An in-process network that delivers messages in order, in the sending thread.
 
-    If another thread is at it, that one delivers: no member is ever called within another's call, and a
-    message waits for nobody's lock but its receiver's.
+    Delivery completes before `send` returns, unless another thread is already delivering. That thread then delivers the
+    message. A member is therefore never called from within another member's call, and a message waits only for its
+    receiver's lock.
 
-    loss : probability that a message is lost
-    seed : which ones
+    Parameters
+    ----------
+    loss : float, default 0.0
+        The probability that a message is lost.
+    seed : int, default 0
+        The random seed for message loss.
 
+    Raises
+    ------
+    InputError
+        If `loss` is not between 0 and 1.
+
+    Examples
+    --------
     >>> network, heard = LocalNetwork(), []
     >>> line = network.join("b", heard.append)
     >>> from k8slab.domain.raft import Message
     >>> network.send(Envelope("k8slab", Message("heartbeat", "a", "b", 1))); network.cut("b")
-    >>> network.send(Envelope("k8slab", Message("heartbeat", "a", "b", 2))); [one.message.term for one in heard]
+    >>> network.send(Envelope("k8slab", Message("heartbeat", "a", "b", 2))); [item.message.term for item in heard]
     [1]
     """
 
     def __init__(self, *, loss: float = 0.0, seed: int = 0) -> None:
         if not 0.0 <= loss <= 1.0:
-            raise InputError(f"loss={loss!r}: wanted a probability, from 0 to 1")
+            raise InputError(f"loss={loss!r}: expected a probability from 0 to 1")
         self._loss = loss
         self._dice = np.random.default_rng(seed)
         self._members: dict[str, _Line] = {}
@@ -61,36 +73,81 @@ class LocalNetwork(NetworkPort):
         self._delivering = threading.Lock()
 
     def join(self, member: str, receive: Callable[[Envelope], None]) -> LinePort:
-        """Messages for this member go to `receive`, in place of any other receiver of its name.
+        """Connect a member, replacing any member with the same name.
 
-        That one isn't heard any more, and who knew it speaks to the new one only after hearing from it: a cluster
-        that is made once more, under the same names, has nothing to do with the one before.
+        Messages from the replaced member are dropped. Its peers reach the new member only after they have heard from
+        it, so a cluster that is recreated under the same names is isolated from the previous one.
+
+        Parameters
+        ----------
+        member : str
+            The name of the member.
+        receive : callable
+            Called with each `Envelope` addressed to the member.
+
+        Returns
+        -------
+        LinePort
+            The member's connection.
         """
         line = self._members[member] = _Line(self, member, receive)
         return line
 
     def has(self, member: str, line: LinePort) -> bool:
-        """Whether nobody has taken this member's place since it joined by this line, nor has it left."""
+        """Check whether a connection is still current.
+
+        Parameters
+        ----------
+        member : str
+            The name of the member.
+        line : LinePort
+            A connection that `join` returned.
+
+        Returns
+        -------
+        bool
+            False if the member has left or been replaced.
+        """
         return self._members.get(member) is line
 
     def leave(self, member: str) -> None:
-        """Messages from and for this member are lost. Who joins by its name next is taken for the same, back again."""
+        """Disconnect a member, and drop messages to and from it.
+
+        The next member to join under this name is treated as the same member after a restart.
+
+        Parameters
+        ----------
+        member : str
+            The name of the member.
+        """
         self._members.pop(member, None)
         for line in list(self._members.values()):
             line.heard.pop(member, None)
 
     def cut(self, member: str) -> None:
-        """Nothing reaches this member, and nothing that it says reaches anybody."""
+        """Partition a member from all others until `heal` is called.
+
+        Parameters
+        ----------
+        member : str
+            The name of the member.
+        """
         self._apart.add(member)
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Remove all partitions."""
         self._apart.clear()
 
     def send(self, envelope: Envelope) -> None:
-        """Deliver a message, and whatever is said in answer."""
+        """Deliver a message and any replies to it.
+
+        Parameters
+        ----------
+        envelope : Envelope
+            The message to deliver.
+        """
         self._mail.append((self._members.get(envelope.message.source), envelope))
-        # Looked at again once the lock is free: what came in between has nobody else to deliver it.
+        # Check again after releasing the lock, because no other thread would deliver a message queued just before.
         while self._mail and self._delivering.acquire(blocking=False):
             try:
                 while self._mail:
@@ -104,9 +161,9 @@ class LocalNetwork(NetworkPort):
         if receiver is None or message.source in self._apart or message.target in self._apart:
             return
         if sender is not self._members.get(message.source):
-            return  # another has its name now
+            return  # the sender has been replaced
         if sender is not None and sender.heard.get(message.target, receiver) is not receiver:
-            return  # it means the one before
+            return  # the message is for the receiver's predecessor
         if self._loss and self._dice.random() < self._loss:
             return
         if sender is not None:
@@ -114,5 +171,5 @@ class LocalNetwork(NetworkPort):
         try:
             receiver.receive(envelope)
         except (ForeignMessage, MemberStopped):
-            # Nobody whom the network could tell: the sender goes on as if it had been lost.
+            # The network cannot report this error, so the sender sees a lost message.
             return

@@ -1,4 +1,4 @@
-"""State and repositories whose every change is an intent: what a cluster of several facades keeps its cluster in."""
+"""The state and repositories of an orchestrator with Raft peers. Every mutation is a replicated command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeReposito
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.state import ClusterState
 
-# Rows are given in the order of the log, so a row means the same node or pod to every member.
+# Rows are allocated in log order, so a row identifies the same node or pod on every member.
 STATE_VERBS: Final = (
     "add_nodes", "add_pods", "arrive", "bind", "finish", "nominate", "remove_node", "remove_pods", "restart",
     "set_foreign", "set_leaving", "set_node_state", "set_objects", "set_phase", "set_ready", "unbind", "update_node",
@@ -23,7 +23,7 @@ STATE_VERBS: Final = (
 
 
 class ReplicatedState(ClusterState):
-    """A ClusterState that reads as any other; what would change it goes to `intents` first."""
+    """A ClusterState that serves reads locally and submits mutations to `intents`."""
 
     def __init__(self, intents: IntentPort, schema: ResourceSchema | None = None) -> None:
         super().__init__(schema, clock=intents)
@@ -47,7 +47,7 @@ for _verb in STATE_VERBS:
 
 
 class ReplicatedPods(InMemoryPodRepository):
-    """Pods of a replicated state: saving one is one intent, all its fields with it."""
+    """The pod repository of a replicated state. Saving a pod, with all its fields, is one command."""
 
     def __init__(self, state: ReplicatedState, intents: IntentPort) -> None:
         super().__init__(state)
@@ -62,21 +62,21 @@ class ReplicatedPods(InMemoryPodRepository):
         replicate(records, "records", intents, memory=vars(records))
 
     def save_pod(self, pod: Pod) -> None:
-        """Keep this pod, everywhere."""
+        """Save the pod on all members."""
         self._intents.decide("save_pod", pod)
 
     def delete_pod(self, pod_id: str) -> bool:
-        """Forget the pod, everywhere; False if there is none."""
+        """Delete the pod on all members. Return False if it does not exist."""
         found: bool = self._intents.decide("delete_pod", pod_id)
         return found
 
     def update_pod_phase(self, pod_id: str, phase: PodPhase) -> None:
-        """Set the phase alone, everywhere."""
+        """Set only the phase, on all members."""
         self._intents.decide("update_pod_phase", pod_id, phase)
 
 
 class ReplicatedNodes(InMemoryNodeRepository):
-    """Nodes of a replicated state: saving one is one intent."""
+    """The node repository of a replicated state. Saving a node is one command."""
 
     def __init__(self, state: ReplicatedState, intents: IntentPort) -> None:
         super().__init__(state)
@@ -85,9 +85,9 @@ class ReplicatedNodes(InMemoryNodeRepository):
         intents.register("update_node_resources", super().update_node_resources)
 
     def save_node(self, node: Node) -> None:
-        """Keep this node, everywhere."""
+        """Save the node on all members."""
         self._intents.decide("save_node", node, self._window.says_usage(node))
 
     def update_node_resources(self, node_id: str, cpu_used: float, memory_used: float) -> None:
-        """Set the usage alone, everywhere."""
+        """Set only the usage, on all members."""
         self._intents.decide("update_node_resources", node_id, cpu_used, memory_used)

@@ -1,4 +1,4 @@
-"""What a failure detector holds of live nodes, by the heartbeats that a health source tells of."""
+"""Run a failure detector on the heartbeats that a health source reports for live nodes."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, HealthSourcePort, NodeRepositoryPort
 
-# The node lifecycle controller looks at its nodes this often.
+# The period at which the node lifecycle controller checks its nodes.
 LOOK_NS: Final = 5 * SECOND_NS
 _UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 
 
 class ReportedHeartbeats:
-    """HeartbeatPort over a health source, which is asked every `look_ns` who was heard from since.
+    """A HeartbeatPort that polls a health source every `poll_ns`.
 
-    A heartbeat is dated by the look that hears of it; a node that was never heard from, by the first look at it.
+    A heartbeat gets the time of the poll that receives it. The first poll of a new node counts as a heartbeat.
     """
 
     def __init__(
@@ -44,11 +44,11 @@ class ReportedHeartbeats:
         self._suspected: set[int] = set()
 
     def next_ns(self, now_ns: int) -> int | None:
-        """The next look."""
+        """Return the time of the next poll."""
         return self._next_ns
 
     def take(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.bool_]]:
-        """Look now: the nodes of which the detector's opinion changed."""
+        """Poll now. Return the rows of the nodes whose status changed, and whether each is now suspected."""
         self._next_ns = (now_ns // self._look_ns + 1) * self._look_ns
         nodes = self._nodes.list_nodes()
         heard = set(self._health.heard_from(nodes, now_ns))
@@ -67,9 +67,9 @@ class ReportedHeartbeats:
         return np.array(rows, dtype=np.int64), np.array(suspected_now, dtype=np.bool_)
 
     def begin_anew(self) -> None:
-        """Another listened until now: each node is given the patience of one just heard from, but for unknown ones.
+        """Reset after a leader change: treat every node as just heard from, except nodes in the Unknown state.
 
-        So does a node lifecycle controller that was elected, which has seen no lease before.
+        A newly elected node lifecycle controller does the same, because it has not observed any leases.
         """
         state = self._state
         unknown = np.flatnonzero(state.node_alive & (state.node_state == _UNKNOWN)).tolist()

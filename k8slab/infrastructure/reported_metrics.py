@@ -1,4 +1,4 @@
-"""Metrics as they are reported: what pods use, and custom metrics by name."""
+"""Metrics that callers report: pod usage, and custom metrics by name."""
 
 from __future__ import annotations
 
@@ -18,14 +18,21 @@ from k8slab.errors import InputError
 from k8slab.infrastructure.recent_reports import RecentReports
 from k8slab.units import cores_to_milli, mib_to_bytes
 
-# As long as a report is taken for what a pod uses; then there is no sample of it.
+# A report expires after this time, and the pod or metric then has no sample.
 FRESH_NS: Final = 60 * SECOND_NS
 
 
 class ReportedMetrics:
-    """A MetricsPort that says what it was told, for a minute: pods' use by name, and values by a metric's name.
+    """A MetricsPort that serves reported values for one minute. Thread-safe.
 
-    A pod has one container, of any name. Safe to call from several threads.
+    Each pod has one container, which matches any container name.
+
+    Parameters
+    ----------
+    state : ClusterStatePort
+        The state that contains the pods.
+    clock : TimePort
+        The time source for report timestamps.
     """
 
     window_ns = 15 * SECOND_NS
@@ -38,15 +45,38 @@ class ReportedMetrics:
         self._values: RecentReports[int] = RecentReports(FRESH_NS)
 
     def report_usage(self, pod_id: str, cpu: float, memory: float) -> None:
-        """Say what a pod uses now, in cores and MiB."""
+        """Report the current usage of a pod.
+
+        Parameters
+        ----------
+        pod_id : str
+            The ID of the pod.
+        cpu : float
+            CPU usage in cores.
+        memory : float
+            Memory usage in MiB.
+        """
         used = {CPU: cores_to_milli(cpu), MEMORY: mib_to_bytes(memory)}
         with self._lock:
             self._used.put(pod_id, used, self._clock.now())
 
     def report_metric(self, name: str, value: float) -> None:
-        """Say what a metric of an object or from outside is now; of pods, what each is on average."""
+        """Report the current value of a custom or external metric.
+
+        Parameters
+        ----------
+        name : str
+            The name of the metric.
+        value : float
+            The value. For a Pods metric, this is the average per pod.
+
+        Raises
+        ------
+        InputError
+            If the value is not finite.
+        """
         if not math.isfinite(value):
-            raise InputError(f"metric {name!r}: {value!r}; wanted a number")
+            raise InputError(f"metric {name!r}: {value!r}; expected a finite number")
         with self._lock:
             self._values.put(name, round(value * 1000), self._clock.now())
 
@@ -76,9 +106,9 @@ class ReportedMetrics:
         if told is None:
             from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 
-            raise MetricUnavailable("no_value", f"nobody said what {name!r} is in the last minute")
+            raise MetricUnavailable("no_value", f"metric {name!r} was not reported in the last minute")
         return (told[0],)
 
     def steady_until_ns(self, now_ns: int) -> int:
-        # Anybody may report anything at any time, for the first time too.
+        # A report can arrive at any time, even for a new metric.
         return now_ns

@@ -1,13 +1,18 @@
-"""Worlds that run in virtual time: a cluster that lives, elections by the million, a laboratory for Raft's core.
+"""Simulations in virtual time: clusters, Raft elections at scale, and a test bench for the Raft core.
 
-What a `k8slab.Simulation` is told is made of these: what runs (PodStream, Deployment, StatefulSet,
-Job, DaemonSet), when it comes (Poisson, Diurnal, Bursts, Replay), how long it lasts (Exponential,
-Weibull, LogNormal, Uniform, Fixed, Empirical), and what it uses (Usage, Load); what scales it
-(HorizontalAutoscaler, ThresholdAutoscaler), what breaks (NodeFailures, ZoneFailures, PodCrashes
-and the other faults), and who watches and heals (Health, DisruptionBudget, Drain). What nodes an
-autoscaler may add: InstanceType, InstanceCatalogue, NodeGroup; a cluster to start with: cluster_of.
-Who adds them, moves pods and resizes them: ClusterAutoscaler, Karpenter (NodePool, NodeBudget), Descheduler,
-VerticalAutoscaler. What may enter: Namespace, Quota, LimitRange. Where what is decided is committed: Store.
+A `k8slab.Simulation` is configured with these classes:
+
+- Workloads: PodStream, Deployment, StatefulSet, Job, DaemonSet
+- Arrival processes: Poisson, Diurnal, Bursts, Replay
+- Durations: Exponential, Weibull, LogNormal, Uniform, Fixed, Empirical
+- Resource usage: Usage, Load
+- Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
+- Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
+- Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
+- Faults: NodeFailures, ZoneFailures, PodCrashes and others
+- Healing and disruption: Health, DisruptionBudget, Drain, Descheduler
+- Admission: Namespace, Quota, LimitRange
+- Replicated storage of decisions: Store
 """
 
 from __future__ import annotations

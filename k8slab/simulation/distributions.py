@@ -1,4 +1,7 @@
-"""How long things last: lifetimes, repair times, times between failures. Drawn as whole arrays of nanoseconds."""
+"""Distributions of durations, such as lifetimes, repair times and times between failures.
+
+Parameters are duration strings such as "10m", or numbers of seconds. Samples are int64 arrays in nanoseconds.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +19,39 @@ from k8slab.units import duration_ns
 from k8slab.validation import check_positive
 
 Span = str | int | float
-# A drawn time beyond this, 146 years, is cut off, so that sums of an instant and a span stay int64.
+# Samples are capped at 146 years, so that a time plus a duration fits in int64.
 LONGEST_NS = NEVER // 2
 
 
 class Distribution(Protocol):
-    """Time spans at random."""
+    """A distribution of durations."""
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]: nanoseconds, 0 or more; as many draws from `rng` whatever else happens."""
+        """Draw durations. The number of values taken from `rng` must not depend on outside state.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
 
 
 @dataclass(frozen=True)
 class Fixed:
-    """Always the same. value : "10m", or seconds"""
+    """A constant duration.
+
+    Parameters
+    ----------
+    value : str or float
+        The duration, such as "10m", or a number of seconds.
+    """
 
     value: Span
 
@@ -37,14 +59,34 @@ class Fixed:
         duration_ns(self.value, "Fixed, value")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         return np.full(count, duration_ns(self.value), dtype=np.int64)
 
 
 @dataclass(frozen=True)
 class Exponential:
-    """Without memory. mean : "10m", or seconds
+    """An exponential (memoryless) distribution.
 
+    Parameters
+    ----------
+    mean : str or float
+        The mean duration, such as "10m", or a number of seconds.
+
+    Examples
+    --------
     >>> Exponential("1s").draw(3, np.random.default_rng(0)).tolist()
     [679931903, 1019597101, 19806662]
     """
@@ -55,13 +97,34 @@ class Exponential:
         duration_ns(self.mean, "Exponential, mean", least_ns=1)
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         return whole_ns(rng.exponential(duration_ns(self.mean), count))
 
 
 @dataclass(frozen=True)
 class Weibull:
-    """Failures that come early (shape < 1) or by wear (shape > 1). mean : "10m", or seconds"""
+    """A Weibull distribution, commonly used for times to failure.
+
+    Parameters
+    ----------
+    mean : str or float
+        The mean duration, such as "10m", or a number of seconds.
+    shape : float, default 1.0
+        Values below 1 model early failures, and values above 1 model wear-out.
+    """
 
     mean: Span
     shape: float = 1.0
@@ -71,14 +134,35 @@ class Weibull:
         check_positive(self.shape, "Weibull: shape")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         scale = duration_ns(self.mean) / math.gamma(1 + 1 / self.shape)
         return whole_ns(scale * rng.weibull(self.shape, count))
 
 
 @dataclass(frozen=True)
 class LogNormal:
-    """Many short, few very long, as lifetimes of jobs are. median : "10m", or seconds; sigma : of the logarithm"""
+    """A log-normal distribution: many short durations and a few very long ones, like job lifetimes.
+
+    Parameters
+    ----------
+    median : str or float
+        The median duration, such as "10m", or a number of seconds.
+    sigma : float, default 1.0
+        The standard deviation of the logarithm.
+    """
 
     median: Span
     sigma: float = 1.0
@@ -88,13 +172,32 @@ class LogNormal:
         check_positive(self.sigma, "LogNormal: sigma")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         return whole_ns(duration_ns(self.median) * np.exp(self.sigma * rng.standard_normal(count)))
 
 
 @dataclass(frozen=True)
 class Uniform:
-    """Anything from `low` to `high` alike."""
+    """A uniform distribution.
+
+    Parameters
+    ----------
+    low, high : str or float
+        The inclusive bounds, as durations such as "10m" or numbers of seconds.
+    """
 
     low: Span
     high: Span
@@ -105,25 +208,57 @@ class Uniform:
             raise InputError(f"Uniform: low {self.low!r} is above high {self.high!r}")
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         return rng.integers(duration_ns(self.low), duration_ns(self.high), count, endpoint=True)
 
 
 @dataclass(frozen=True)
 class Empirical:
-    """One of these, each as likely: what was measured. values : texts, or seconds"""
+    """A distribution that picks uniformly from measured durations.
+
+    Parameters
+    ----------
+    values : tuple of str or float
+        One or more durations, such as "10m", or numbers of seconds.
+    """
 
     values: tuple[Span, ...]
     _ns: Ints = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if not len(self.values):
-            raise InputError("Empirical: no values")
+            raise InputError("Empirical: values is empty; expected at least one duration")
         spans = [duration_ns(value, "Empirical, values") for value in self.values]
         object.__setattr__(self, "_ns", np.array(spans, dtype=np.int64))
 
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]"""
+        """Draw durations.
+
+        Parameters
+        ----------
+        count : int
+            The number of samples.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Non-negative durations in nanoseconds.
+        """
         return self._ns[rng.integers(len(self._ns), size=count)]
 
 
@@ -134,14 +269,14 @@ DISTRIBUTIONS = {
 
 
 def as_distribution(value: Distribution | Span) -> Distribution:
-    """The distribution; a time span alone stands for itself, always. Raises InputError for what is neither."""
+    """Return `value` as a distribution, converting a duration to `Fixed`. Raises InputError otherwise."""
     if isinstance(value, str | int | float):
         return Fixed(value)
     if not hasattr(value, "draw"):
-        raise InputError(f'{value!r} is no distribution; wanted one such as Exponential("10m"), or a time span')
+        raise InputError(f'{value!r} is not a distribution; expected one such as Exponential("10m"), or a duration')
     return value
 
 
 def whole_ns(spans: npt.NDArray[np.float64]) -> Ints:
-    """Float nanoseconds as whole ones, none beyond LONGEST_NS."""
+    """Truncate float nanoseconds to integers, capped at LONGEST_NS."""
     return np.minimum(spans, float(LONGEST_NS)).astype(np.int64)

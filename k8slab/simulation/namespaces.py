@@ -1,4 +1,4 @@
-"""Admission before all of a run's pods: see k8slab.application.admission.namespaces for what namespaces ask."""
+"""Admission control for a simulation. The namespace rules are in k8slab.application.admission.namespaces."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ __all__ = ["LimitRange", "Namespace", "Quota", "build_admission"]
 def build_admission(
     world: World, namespaces: Sequence[Namespace], priority_classes: Mapping[str, int] | None = None
 ) -> Admission:
-    """Put admission before all of a run's pods. Leaves it in world.parts["admission"]; InputError for two of a name."""
+    """Apply admission control to all pods of a run, and store it in world.parts["admission"].
+
+    Raises InputError if two namespaces have the same name.
+    """
     rules = all_rules(namespaces, priority_classes or {})
     grace_ns = world.parts["evictor"].grace_ns if "evictor" in world.parts else GRACE_NS
     admission = Admission(
         world.state, world.sink, rules, priority_classes, world.workloads.try_again, grace_ns=grace_ns
     )
-    # What runs there already was admitted once.
+    # Pods that are already running count as admitted.
     admission.adopt()
     for loop in world.calendar.controllers:
         if loop.name in ("arrivals", "workloads"):

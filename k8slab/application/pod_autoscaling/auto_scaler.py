@@ -1,4 +1,7 @@
-"""The threshold autoscaler of the orchestration API. A baseline, and no HPA: see domain/pod_autoscaling/threshold.py."""
+"""The threshold autoscaler of the orchestration API, a baseline that is not an HPA.
+
+The rule is in domain/pod_autoscaling/threshold.py.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,18 @@ from k8slab.errors import AdmissionRefused, InputError
 
 
 class AutoScaler:
-    """Adds a pod to a deployment, or takes one away, by its average utilization.
+    """Scales deployments by one pod at a time, based on their average utilization.
 
-    A pod that it adds waits for whoever schedules. A pod that it takes away gives its
-    resources back.
+    A new pod stays pending until a scheduler places it. A removed pod releases its resources.
+
+    Parameters
+    ----------
+    pod_repo : PodRepositoryPort
+        The pods. A deployment's pods are matched by namespace and name prefix.
+    node_repo : NodeRepositoryPort
+        The nodes that the pods run on.
+    clock : TimePort, optional
+        The time source for cooldowns. The default is the system time.
     """
 
     def __init__(
@@ -30,9 +41,17 @@ class AutoScaler:
         self._configs: dict[str, AutoScalingConfig] = {}
 
     def configure_autoscaling(self, config: AutoScalingConfig) -> None:
-        """Look after this deployment from now on; the config's last_scale_time is kept up to date.
+        """Start autoscaling a deployment.
 
-        Raises InputError where min_replicas is above max_replicas.
+        Parameters
+        ----------
+        config : AutoScalingConfig
+            Replaces any configuration with the same `config_id`. The autoscaler updates its `last_scale_time`.
+
+        Raises
+        ------
+        InputError
+            If `min_replicas` is above `max_replicas`.
         """
         if config.min_replicas > config.max_replicas:
             raise InputError(
@@ -43,28 +62,40 @@ class AutoScaler:
             self._configs[config.config_id] = config
 
     def join(self, intents: IntentPort) -> None:
-        """Scale alike with others from now on: who leads scales, by what was configured for all."""
+        """Replicate the configurations across a Raft cluster, so that any leader can apply them.
+
+        Parameters
+        ----------
+        intents : IntentPort
+            The channel for replicated commands.
+        """
         intents.register("configure_autoscaling", self.configure_autoscaling)
         replicate(self, "autoscaler", intents, memory=("_configs",))
 
     def hold(self) -> None:
-        """Begin every cooldown anew: another scaler may have taken a step just now."""
+        """Restart every cooldown. A new leader calls this because the previous leader may have just scaled."""
         with self._ledger.lock:
             for config in self._configs.values():
                 config.last_scale_time = from_ns(self._clock.now())
 
     def check_autoscaling(self) -> None:
-        """Take each deployment one step, where the threshold rule says so."""
+        """Apply the threshold rule to each deployment, scaling it by at most one pod."""
         with self._ledger.lock:
             for config in list(self._configs.values()):
                 direction = threshold_direction(config, self._replicas(config), self._clock.now())
                 self.scale_deployment(config, direction)
 
     def scale_deployment(self, config: AutoScalingConfig, direction: ScalingDirection) -> None:
-        """Take one step; the rule's bounds are check_autoscaling's business, not this one's.
+        """Scale a deployment by one pod and restart both of its cooldowns.
 
-        Up stores a pending pod like the deployment's last one. Down deletes one. A
-        step that was taken starts both cooldowns.
+        Unlike `check_autoscaling`, this does not enforce replica bounds or cooldowns.
+
+        Parameters
+        ----------
+        config : AutoScalingConfig
+            The deployment to scale.
+        direction : ScalingDirection
+            UP stores a pending copy of the deployment's last pod, DOWN deletes one pod, and NONE does nothing.
         """
         with self._ledger.lock:
             replicas = self._replicas(config)
@@ -73,7 +104,7 @@ class AutoScaler:
                 try:
                     self._ledger.pods.save_pod(self._one_more(config, replicas))
                 except AdmissionRefused:
-                    # Told of where it was refused. No step was taken, so the next check asks again.
+                    # Admission has already reported the rejection. No cooldown starts, so the next check retries.
                     return
             elif direction is ScalingDirection.DOWN and leaving is not None:
                 self._ledger.remove(leaving)
@@ -101,6 +132,6 @@ class AutoScaler:
         )
 
     def _free_name(self, config: AutoScalingConfig) -> str:
-        """The first of "web-1", "web-2", ... that no pod of any namespace has for an id."""
+        """Return the first of "web-1", "web-2", ... that is not the ID of a pod in any namespace."""
         names = (f"{config.deployment_name}-{number}" for number in count(1))
         return next(name for name in names if self._ledger.pods.get_pod(name) is None)

@@ -1,4 +1,4 @@
-"""What a horizontal scaler reads of pods: their resources, and quantities of their own."""
+"""Read the resource, container and custom metrics of horizontal autoscalers into columns."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _MILLI: Final = 1000
 
 
 class Quantities:
-    """What pods are measured by: their resources, and quantities of their own, of a container or a custom metric.
+    """Maps each metric of a set of autoscalers to array rows, and reads its values.
 
-    Custom metrics of different autoscalers share rows, as no pod has two autoscalers.
+    Custom metrics of different autoscalers share rows, because no pod has two autoscalers.
 
-    resources : those that are read, by their place in the schema
-    plain  : whether that is all
-    places : of each metric its row among the resources' (-1 for another), column or row, and factor to milli
+    resources      : schema indices of the resources to read
+    resources_only : whether all metrics are valid Resource metrics
+    locations      : per metric, the `column`, `resource` and `factor` of `HpaMetrics`
     """
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], names: Sequence[str]) -> None:
@@ -56,7 +56,7 @@ class Quantities:
         targets: Sequence[int],
         now_ns: int,
     ) -> tuple[Ints, Ints, Ints, Ints, Ints]:
-        """used, taken_ns, own, own_request, own_taken_ns of Pods; values and failures go into `looked_at`."""
+        """Return the five usage columns of the pods, and write values and failures to `metric_columns`."""
         looked_at.failed[:] = self._untargeted
         used, taken_ns = np.zeros((0, len(rows)), dtype=np.int64), np.zeros(0, dtype=np.int64)
         if self.resources:
@@ -84,7 +84,7 @@ class Quantities:
 
     def _container(self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int) -> tuple[Ints, Ints, Ints]:
         if metric.type != "ContainerResource" or metric.resource not in self._names:
-            raise MetricUnavailable("unknown_source", f"no {metric.type} metric of {metric.resource!r}")
+            raise MetricUnavailable("unknown_source", f"no {metric.type} metric for {metric.resource!r}")
         r, factor = self._names.index(metric.resource), _factor(metric)
         used, asked, taken_ns = metrics.containers(metric.container or "", rows, r, now_ns)
         return used * factor, asked * factor, taken_ns
@@ -95,7 +95,7 @@ def _factor(metric: MetricSpec) -> int:
 
 
 def metric_label(metric: MetricSpec) -> str:
-    """A metric in a word or two: cpu, app/cpu, requests."""
+    """Return a short label for a metric, such as "cpu", "app/cpu" or "requests"."""
     if metric.type in ("Resource", "ContainerResource"):
         return f"{metric.container}/{metric.resource}" if metric.container else metric.resource
     return metric.name

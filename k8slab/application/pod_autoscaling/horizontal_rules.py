@@ -1,8 +1,8 @@
-"""How a sync's HorizontalPodAutoscalers are decided: all at once by a compiled pass, or one by one by the scalar rule.
+"""Two engines that decide a sync of HorizontalPodAutoscalers: one compiled over arrays, and one scalar.
 
-Both take the same columns and fill the same verdict; a property test holds them equal. The
-scalar rule needs nothing compiled, so a small live cluster uses it; a simulation with
-hundreds of autoscalers uses the pass.
+Both take the same columns and fill the same verdict, and a property test checks that they agree. A small live cluster
+uses the scalar engine, which needs no compilation. A simulation, which can have hundreds of autoscalers, uses the
+compiled engine.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ from k8slab.kernels.pod_autoscaling.horizontal_columns import (
 )
 
 METRIC_TYPES: Final = ("Resource", "ContainerResource", "Pods", "Object", "External")
-# The reasons of a verdict's codes, by row of Verdict.reasons; "" where the condition isn't set.
+# Reason text by row and code of `Verdict.reasons`. "" means that the condition is not set.
 REASONS: Final = (
     ("SucceededGetScale", "ReadyForNewScale", "ScaleDownStabilized", "ScaleUpStabilized", "SucceededRescale",
      "FailedUpdateScale"),
@@ -76,29 +76,32 @@ _LONG_AGO: Final = -(2**62)
 
 
 class HorizontalRules(Protocol):
-    """Decides all autoscalers of a sync, and remembers."""
+    """An engine that decides all autoscalers of a sync and keeps their history."""
 
     verdict: Verdict
     counts: Counts
 
     def decide(self, now_ns: int, rules: Rules, metrics: Metrics, pods: Pods) -> None:
-        """One pass, into `verdict`; and `counts`, but for the sums, which only some need."""
+        """Run one sync. Fills `verdict` and `counts`; filling `counts.sums` is optional."""
 
     def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
-        """The step of an autoscaler that the last pass decided was written, or couldn't be."""
+        """Record whether the scale that the last sync decided for an autoscaler was written."""
 
     def repeat(self, at_ns: int) -> None:
-        """The last pass was repeated until then, and decided the same each time."""
+        """Update the history as if the last sync had repeated, with the same result, until `at_ns`."""
 
     def kept(self) -> Any:
-        """What is remembered now, for `restore`."""
+        """Return a copy of the history for `restore`."""
 
     def restore(self, kept: Any) -> None:
-        """Remember what was remembered then. Only steps that were written since can't be undone."""
+        """Restore the history from a checkpoint. Scale writes since then cannot be undone."""
 
 
 def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, window_ns: int) -> Rules:
-    """The columns of what the autoscalers say; spec is set at each sync, ambiguous once."""
+    """Return the autoscalers' configuration as columns.
+
+    The caller sets `spec` before each sync, and `ambiguous` once.
+    """
     count = len(hpas)
     sides = [[_side(hpa, side) for hpa in hpas] for side in (UP, DOWN)]
     policies = [
@@ -141,7 +144,7 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
 
 
 def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], places: Sequence[tuple[int, int, int]]) -> Metrics:
-    """The columns of what they look at. places : column, resource and factor of each metric"""
+    """Return the metrics as columns. `locations` holds the column, resource and factor of each metric."""
     column, resource, factor = np.array(places, dtype=np.int64).reshape(len(places), 3).T
     specs = [metric for hpa in hpas for metric in hpa.metrics]
     return Metrics(
@@ -159,7 +162,7 @@ def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], places: Sequence[tup
 
 
 def new_verdict(autoscalers: int, metrics: int) -> Verdict:
-    """A verdict to fill."""
+    """Allocate an empty verdict."""
 
     def numbers(count: int) -> Ints:
         return np.zeros(count, dtype=np.int64)
@@ -172,7 +175,7 @@ def new_verdict(autoscalers: int, metrics: int) -> Verdict:
 
 
 def new_counts(autoscalers: int, metrics: int) -> Counts:
-    """Counts to fill."""
+    """Allocate empty counts."""
     status, serving, ready, matched = (np.zeros(autoscalers, dtype=np.int64) for _ in range(4))
     return Counts(
         np.zeros((metrics, 8), dtype=np.int64), status, serving, ready, matched, np.zeros(1, dtype=np.bool_),
@@ -181,7 +184,10 @@ def new_counts(autoscalers: int, metrics: int) -> Counts:
 
 
 class ArrayRules:
-    """All autoscalers in one compiled pass: kernels.pod_autoscaling.horizontal. `period_ns` bounds what is remembered."""
+    """The compiled engine, based on kernels.pod_autoscaling.horizontal.
+
+    The sync period `period_ns` determines the size of the history buffers.
+    """
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], rules: Rules, period_ns: int) -> None:
         from k8slab.kernels.pod_autoscaling.horizontal import sync, sync_sampled
@@ -209,7 +215,7 @@ class ArrayRules:
     def decide_sampled(
         self, now_ns: int, rows: Ints, owners: Codes32, rules: Rules, metrics: Metrics, pods: Pods, sources: Sources
     ) -> None:
-        """As `decide`, for pods whose use is known by these sources; `pods` is room for those that are looked at."""
+        """Like `decide`, but compute pod usage from `sources`. `pods` provides the scratch buffers."""
         columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict
         plain_tuples = [each[:] for each in columns]
         self._sync_sampled(now_ns, rows, owners, *plain_tuples)
@@ -243,7 +249,7 @@ class ArrayRules:
 
 
 class ScalarRules:
-    """One autoscaler after another by domain.pod_autoscaling.horizontal.reconcile, which the pass is held against."""
+    """The scalar engine, which calls `reconcile.decide` per autoscaler. It is the reference implementation."""
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig) -> None:
         self._hpas = hpas
@@ -278,7 +284,7 @@ class ScalarRules:
             self._tell(h, decision, rules, metrics, now_ns)
 
     def _alters(self, pods: Pods, i: int, now_ns: int) -> bool:
-        """Whether time alone changes what the pod counts as."""
+        """Return whether the passage of time alone will reclassify the pod."""
         ready_ns, start_ns = int(pods.ready_ns[pods.row[i]]), int(pods.started_ns[pods.row[i]])
         return now_ns < ready_ns < NEVER or now_ns - start_ns < self._config.readiness.cpu_initialization_ns
 
@@ -330,7 +336,7 @@ class ScalarRules:
 def scaled_pod(
     i: int, pods: Pods, metrics: Metrics, numbers: range, specs: Sequence[MetricSpec], now_ns: int
 ) -> ScaledPod:
-    """A pod as the scalar rule takes it."""
+    """Convert pod `i` to the input of the scalar rule."""
     row = pods.row[i]
     phase, ready_ns, start_ns = pods.phase[row], int(pods.ready_ns[row]), int(pods.started_ns[row])
     ready = ready_ns <= now_ns
@@ -365,9 +371,9 @@ def _containers(
 
 
 def reading(m: int, metric: MetricSpec, mine: Sequence[int], pods: Pods, metrics: Metrics, window_ns: int) -> Reading:
-    """What a metric read of these pods, as the scalar rule takes it."""
+    """Convert the reading of metric `m` for the given pods to the input of the scalar rule."""
     if metrics.failed[m]:
-        return MetricUnavailable("api_error", f"{metric.type} metric {metric.name!r} can't be read")
+        return MetricUnavailable("api_error", f"{metric.type} metric {metric.name!r} cannot be read")
     if metrics.kind[m] > AVERAGE:
         return (int(metrics.value[m]),)
     # The columns store a missing request as 0.

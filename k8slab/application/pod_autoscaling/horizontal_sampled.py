@@ -1,4 +1,9 @@
-"""Syncs of autoscalers whose pods' use is known by arithmetic: one compiled call each."""
+"""Fast path for HPA syncs when pod usage can be computed from the state's columns and the time.
+
+Pod counts and request sums are cached per target. The cache is valid while all of the target's pods are ready, sampled
+and share a CPU load equally. A journal entry for one of those pods, or a node outage, invalidates it. A sync is one
+compiled call that computes usage only for the pods of targets without a valid cache.
+"""
 
 from __future__ import annotations
 
@@ -21,20 +26,23 @@ _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 @runtime_checkable
 class SampledMetrics(MetricsPort, Protocol):
-    """Metrics of resources that are a function of the state's columns and the time."""
+    """Resource metrics that are a function of the state's columns and the time."""
 
     @property
     def outages(self) -> int:
-        """Another number than before once a node began or ceased to answer, of which no verb tells."""
+        """A counter that changes when a node goes down or recovers. The journal does not record these events."""
 
     def sources(self, owners: Ints, resources: Sequence[int]) -> Sources:
-        """The columns that say what `resources` would; while the state isn't changed. owners : of each autoscaler"""
+        """Return the inputs from which `resources` computes usage, valid until the state changes.
+
+        `owners` holds the workload of each autoscaler.
+        """
 
 
 def pods_of(
     state: ClusterStatePort, target: Ints, rows: Ints, owners: Codes32, read: tuple[Ints, Ints, Ints, Ints, Ints]
 ) -> Pods:
-    """The columns of a sync. read : what the pods use, as Quantities.read gives it"""
+    """Return the pod columns of a sync. `readings` is the result of `MetricReader.read`."""
     return Pods(
         rows, owners, target, _PENDING, _RUNNING, _FAILED, state.pod_phase, state.pod_leaving, state.pod_alive,
         state.pod_ready_ns, state.pod_unready_ns, state.pod_started, state.pod_request, *read,
@@ -42,13 +50,10 @@ def pods_of(
 
 
 class SampledSyncs:
-    """Most workloads are as they were for hours: their pods are ready, and each uses as much as the others.
-
-    What they come to is known then without a look at them; only pods of the others are
-    read and counted.
+    """Runs syncs with cached pod counts, which pays off because most workloads are stable for hours.
 
     owners    : the workload of each autoscaler
-    resources : those that are looked at
+    resources : indices of the resources that the metrics read
     """
 
     def __init__(
@@ -73,7 +78,7 @@ class SampledSyncs:
         self._room = self._room_for(0)
 
     def look(self, target: Ints) -> None:
-        """Know what happened to pods since the last look. target : int64[owners], as in Pods"""
+        """Invalidate the counts of targets whose pods changed since the last call. `target` maps workloads to HPAs."""
         settled_ns = self._engine.counts.settled_ns
         if self._metrics.outages != self._outages:
             self._outages = self._metrics.outages
@@ -90,11 +95,11 @@ class SampledSyncs:
         self._sources = self._metrics.sources(self._owners, self._resources)
 
     def decide(self, now_ns: int, rules: Rules) -> None:
-        """As ArrayRules.decide, after a look at the state as it is."""
+        """Run one sync. `refresh` must have been called since the state last changed."""
         self._engine.decide_sampled(now_ns, self._rows, self._of, rules, self._looked_at, self._pods, self._sources)
 
     def _room_for(self, pods: int) -> tuple[Ints, Codes32, tuple[Ints, Ints, Ints, Ints, Ints]]:
-        """Columns for so many pods to be counted, and what they use."""
+        """Allocate scratch buffers for the rows, owners and usage of `pods` pods."""
         numbers = np.empty(pods, dtype=np.int64)
         none = np.empty((0, pods), dtype=np.int64)
         used = np.empty((len(self._resources), pods), dtype=np.int64)

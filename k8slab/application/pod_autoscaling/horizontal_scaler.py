@@ -1,4 +1,4 @@
-"""The HorizontalPodAutoscaler controller: all autoscalers, every 15 s, over the state's columns."""
+"""The HorizontalPodAutoscaler controller, which syncs all autoscalers from the state's columns every 15 s."""
 
 from __future__ import annotations
 
@@ -30,16 +30,13 @@ from k8slab.errors import InputError, K8slabError
 from k8slab.kernels.pod_autoscaling.horizontal_columns import ABLE, ACTIVE, LIMITED, Pods, Verdict
 
 SYNC_PERIOD_NS: Final = 15 * SECOND_NS
-# What was remembered before each is kept, to go back to.
+# Maximum number of syncs per lookahead. Each one stores a checkpoint for rollback.
 _SYNCS_AHEAD: Final = 64
 
 
 @dataclass(frozen=True)
 class ScaledWorkload:
-    """An autoscaler and whose scale it writes.
-
-    workload : the name that the ScalePort knows
-    """
+    """An autoscaler and its target. `workload` is the target's name in the ScalePort."""
 
     name: str
     workload: str
@@ -48,9 +45,9 @@ class ScaledWorkload:
 
 @dataclass(frozen=True)
 class Sync:
-    """What a sync saw and decided, for who records it.
+    """The inputs and result of one sync, for recorders.
 
-    spec, ready : int64[H]; verdict : of this sync; it is filled anew by the next
+    `spec` and `ready` are int64[H]. The next sync overwrites `verdict`.
     """
 
     time_ns: int
@@ -60,7 +57,7 @@ class Sync:
 
 
 class _Kept(NamedTuple):
-    """What was before a sync that was made ahead, for `at_ns`."""
+    """The controller's state before a lookahead sync at `at_ns`."""
 
     at_ns: int
     last_ns: int
@@ -68,18 +65,18 @@ class _Kept(NamedTuple):
 
 
 class HorizontalScaler:
-    """kube-controller-manager's horizontal pod autoscaling, for any number of autoscalers.
+    """The horizontal pod autoscaler of kube-controller-manager, for any number of autoscalers.
 
-    autoscalers : no two of one name. Two of one workload are both refused its pods, as Kubernetes does
-    config      : the flags, for all of them
-    period_ns   : how often all are looked at
-    compiled    : decide by one compiled pass over arrays; else by the scalar rule, which needs nothing compiled and
-                  is as fast for a few pods. Both decide the same
-    watch, forget : called after each sync; and with an instant, from which on syncs that were told are to be made anew
+    autoscalers : must have unique names. As in Kubernetes, two with the same target both get AmbiguousSelector
+    config      : controller flags shared by all autoscalers
+    period_ns   : sync period
+    compiled    : use the compiled engine. The scalar engine gives the same results, needs no compilation and is
+                  equally fast for a few pods
+    on_sync     : called after each sync
+    on_rollback : called with a time when the syncs reported at or after that time are rolled back
 
-    When nothing that it looks at can change before something else happens, no sync is made;
-    what those would have remembered is made up for. Raises UnknownName for a workload that
-    isn't there.
+    Syncs are skipped while their inputs cannot change, and the history is then updated as if they had run. Raises
+    UnknownName if a target workload does not exist.
     """
 
     name = "horizontal-autoscaler"
@@ -106,7 +103,7 @@ class HorizontalScaler:
         names = [one.name for one in autoscalers]
         for other in names:
             if names.count(other) > 1:
-                raise InputError(f"two autoscalers are named {other!r}; wanted a name of its own for each")
+                raise InputError(f"two autoscalers are named {other!r}; expected unique names")
         self.name = name
         self._state = state
         self._scale = scale
@@ -136,20 +133,20 @@ class HorizontalScaler:
             if isinstance(metrics, SampledMetrics) and isinstance(self._engine, ArrayRules) and self._columns.plain
             else None
         )  # fmt: skip
-        # While nothing can change: the version of the state that this holds for, and until when.
+        # While syncs are skipped: the state version for which the inputs are constant, and until when.
         self._quiet: tuple[int, int] | None = None
-        # When it was last asked while nothing could change.
+        # The last time at which next_ns was called while syncs were skipped.
         self._asked_ns = start_ns
         self._last_ns = start_ns
         self._kept: list[_Kept] = []
 
     @property
     def verdict(self) -> Verdict:
-        """What the last sync decided."""
+        """The result of the last sync."""
         return self._engine.verdict
 
     def conditions(self, name: str) -> Mapping[str, Condition]:
-        """An autoscaler's conditions after the last sync, by type."""
+        """Return an autoscaler's status conditions after the last sync, by type."""
         h = [one.name for one in self.autoscalers].index(name)
         codes = self._engine.verdict.reasons[:, h]
         found = {kind: REASONS[row][codes[row]] for row, kind in enumerate(CONDITIONS)}
@@ -160,7 +157,7 @@ class HorizontalScaler:
         }
         return {kind: Condition(str(status[kind]), reason) for kind, reason in found.items() if reason}
 
-    # -- the loop ------------------------------------------------------------------------
+    # -- controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._quiet is None:
@@ -168,7 +165,7 @@ class HorizontalScaler:
         version, until_ns = self._quiet
         if self._state.version != version:
             if self._concerned(version):
-                # Syncs before this instant would have found nothing new, nor one in it before it changed.
+                # The skipped syncs, including one in this time step before the change, had the same inputs.
                 self._pass_over(self._tick_from(max(now_ns, self._asked_ns + 1)))
                 return self._ticks.next_ns
             self._quiet = self._state.version, until_ns
@@ -186,9 +183,10 @@ class HorizontalScaler:
         self._end_sync(now_ns)
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        """Make the syncs before an instant that lead to nothing; gives the first that may, or that instant.
+        """Run the syncs before `before_ns` that have no effect.
 
-        While the pods of targets stay as they are, such a sync concerns nobody else.
+        Return the time of the first sync that may have one, or `before_ns`. While the targets' pods do not change,
+        these syncs affect no other controller.
         """
         self._kept.clear()
         at_ns = self.next_ns(now_ns)
@@ -210,7 +208,7 @@ class HorizontalScaler:
         return before_ns
 
     def go_back(self, to_ns: int) -> None:
-        """Something changes at `to_ns` after all: syncs that were made ahead for that instant or later weren't made."""
+        """Roll back the lookahead syncs at or after `to_ns`."""
         kept = next((one for one in self._kept if one.at_ns >= to_ns), None)
         self._kept.clear()
         if kept is None:
@@ -221,14 +219,14 @@ class HorizontalScaler:
             self._forget(kept.at_ns)
 
     def _pass_over(self, next_ns: int) -> None:
-        """The syncs up to this one weren't made, as they would have been like the last."""
+        """Skip to the sync at `next_ns`, treating the earlier syncs as repeats of the last one."""
         self._ticks.next_ns = next_ns
         if next_ns - self._ticks.period_ns > self._last_ns:
             self._engine.repeat(next_ns - self._ticks.period_ns)
         self._quiet = None
 
     def _decide(self, now_ns: int) -> tuple[np.ndarray, np.ndarray]:
-        """bool[H] twice: who is to be scaled, and of whom there is something to tell."""
+        """Run a sync. Return two bool[H] masks: the autoscalers that rescale, and those with an event to emit."""
         if self._sampled is not None:
             self._sampled.decide(now_ns, self._rules)
         else:
@@ -252,22 +250,22 @@ class HorizontalScaler:
                 self._quiet, self._asked_ns = (self._state.version, until_ns), now_ns
 
     def _concerned(self, since: int) -> bool:
-        """Whether what happened since was about a pod of a target."""
+        """Return whether a pod of any target changed after state version `since`."""
         rows = self._state.touched(since)
         owners = self._state.pod_owner[rows[rows >= 0]]
         mine = owners[(owners >= 0) & (owners < len(self._target))]
         return bool((self._target[mine] >= 0).any())
 
     def _tick_from(self, at_ns: int) -> int:
-        """The first sync that would be made at `at_ns` or after."""
+        """Return the time of the first sync at or after `at_ns`."""
         ticks = self._ticks
         later = max(0, -(-(at_ns - ticks.next_ns) // ticks.period_ns))
         return ticks.next_ns + later * ticks.period_ns
 
-    # -- what is looked at ---------------------------------------------------------------
+    # -- inputs --------------------------------------------------------------------------
 
     def _look_at_targets(self) -> None:
-        """What doesn't change by time alone."""
+        """Read the inputs that do not depend on time."""
         replicas = self._scale.all_replicas()
         self._rules.spec[:] = replicas[self._owner_rows]
         if len(replicas) > len(self._target):
@@ -276,18 +274,21 @@ class HorizontalScaler:
             self._sampled.look(self._target)
 
     def _read(self, now_ns: int) -> Pods:
-        """The columns of this sync."""
+        """Return the pod columns for this sync."""
         rows, owners = self._scale.members()
         read = self._columns.read(self._looked_at, self._metrics, rows, owners, self._owners, now_ns)
         return pods_of(self._state, self._target, rows, owners, read)
 
     def _targets(self, count: int) -> Ints:
-        """int64[owners]: the autoscaler of each workload; of two the last, as both are refused."""
+        """Return int64[owners], the autoscaler of each workload. If two share a target, the last one is used.
+
+        Both are ambiguous, so the choice does not matter.
+        """
         target = np.full(count, -1, dtype=np.int64)
         target[self._owners] = np.arange(len(self._owners))
         return target
 
-    # -- what is done ----------------------------------------------------------------------
+    # -- outputs ---------------------------------------------------------------------------
 
     def _write(self, autoscalers: list[int], now_ns: int) -> None:
         for h in autoscalers:
@@ -300,7 +301,7 @@ class HorizontalScaler:
                 self._engine.settle(h, spec, now_ns, written=True)
 
     def _tell(self, changed: np.ndarray, now_ns: int) -> None:
-        """A row for each autoscaler that took a step, or whose metrics or limits are others than before."""
+        """Emit a row for each autoscaler that rescaled or whose ScalingActive or ScalingLimited reason changed."""
         verdict = self._engine.verdict
         reasons = verdict.reasons
         self._told[:] = reasons

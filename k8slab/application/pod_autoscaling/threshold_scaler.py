@@ -1,4 +1,4 @@
-"""The threshold rule over columns: domain.pod_autoscaling.threshold for any number of workloads. A baseline, and no HPA."""
+"""A controller that applies the threshold rule to many workloads. It is a baseline, not an HPA."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
 
 @dataclass(frozen=True)
 class ThresholdSync:
-    """What a pass saw: spec, ready int64[H]; cpu, memory float64[H] in per cent, NaN for none."""
+    """The inputs of one sync.
+
+    spec, ready : int64[H]    desired and ready replicas
+    cpu, memory : float64[H]  utilization in percent, NaN if unknown
+    """
 
     time_ns: int
     spec: Ints
@@ -35,11 +39,11 @@ class ThresholdSync:
 
 
 class ThresholdScaler:
-    """One replica more or less, by the running pods' average use of what they request.
+    """Scales by one replica at a time, based on the running pods' usage relative to their requests.
 
-    configs : each one's deployment_name is a workload of `scale`; its last_scale_time isn't touched
+    The `deployment_name` of each config names a workload in `scale`. Its `last_scale_time` is not modified.
 
-    The rule is domain.pod_autoscaling.threshold's, that the AutoScaler of the orchestration API has on requests and limits.
+    The rule is in domain.pod_autoscaling.threshold. `AutoScaler` applies the same rule to requests relative to limits.
     """
 
     rank: int = Rank.AUTOSCALING
@@ -80,7 +84,7 @@ class ThresholdScaler:
         ready, use = self._use(now_ns)
         if self._watch is not None:
             self._watch(ThresholdSync(now_ns, spec, ready, use[0], use[1]))
-        # The rule is asked only where it may want a step; NaN is above and below nothing.
+        # Evaluate the rule only where it might scale. All comparisons with NaN are false.
         wants = (use > self._targets).any(axis=0) | (use < self._targets / 2).all(axis=0)
         for h in np.flatnonzero(wants).tolist():
             self._step(h, float(use[0, h]), float(use[1, h]), int(spec[h]), now_ns)
@@ -102,12 +106,13 @@ class ThresholdScaler:
         )  # fmt: skip
 
     def _use(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
-        """int64[H] ready pods, and float64[2, H]: cpu and memory used by the running pods, in % of their requests."""
+        """Return the ready pods, int64[H], and the running pods' CPU and memory utilization in percent, float64[2, H].
+        """
         state, count = self._state, len(self._owners)
         rows, owners = self._scale.members()
         of = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)
         of[self._owners] = np.arange(count)
-        # Which workloads are looked at isn't all: the others' pods are left out.
+        # Exclude the pods of workloads that are not autoscaled.
         mine = of[owners] >= 0
         rows, of = rows[mine], of[owners][mine]
         there = state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_phase[rows] == _RUNNING)

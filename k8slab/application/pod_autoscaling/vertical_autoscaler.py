@@ -1,4 +1,4 @@
-"""The VerticalPodAutoscaler as a loop: it watches what pods use, and has them request it."""
+"""The VerticalPodAutoscaler controller, which adjusts pod requests to match observed usage."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import NotEnoughCapacity
 
 MODES: Final = ("off", "initial", "recreate", "in-place")
-# The updater: a target that is off by this share, cpu and memory together, is worth an eviction of a pod so old.
+# The updater evicts a pod older than OLD_NS if its relative CPU and memory differences add up to this much.
 SIGNIFICANT: Final = 0.1
 OLD_NS: Final = 12 * 3600 * SECOND_NS
-# Any change is worth one where memory killed a container that ran for less: --evict-after-oom-threshold.
+# Any difference justifies an eviction if a container was OOM-killed this soon: --evict-after-oom-threshold.
 SOON_NS: Final = 600 * SECOND_NS
 MIN_REPLICAS: Final = 2
-# So large a share of a workload's replicas may be away at a time: --eviction-tolerance.
+# Fraction of a workload's replicas that may be disrupted at once: --eviction-tolerance.
 TOLERANCE: Final = 0.5
 
 
 class SizedWorkloads(Protocol):
-    """Workloads whose pods' requests can be changed: k8slab.application.workloads.controller."""
+    """Workloads whose pod requests can be changed. Implemented by `WorkloadController`."""
 
     gate: Admission | None
 
@@ -47,7 +47,7 @@ class SizedWorkloads(Protocol):
 
 @dataclass(frozen=True)
 class SizedWorkload:
-    """A workload to right-size. least, most : (mCPU, bytes), the VPA's minAllowed and maxAllowed"""
+    """A workload to right-size. `min_allowed` and `max_allowed` are (mCPU, bytes)."""
 
     name: str
     owner: int
@@ -57,16 +57,17 @@ class SizedWorkload:
 
 
 def misfits(asked: Ints, target: Ints, lower: Ints, upper: Ints, age_ns: Ints) -> Mask:
-    """bool[n]: whose requests, int64[n, 2], are out of bounds, or far enough off for pods as old as these.
+    """Return bool[n]: the pods whose requests, int64[n, 2], need an update.
 
-    The shares by which cpu and memory are off are added, as upstream's updater does.
+    A pod needs one if a request is outside the recommended range, or if the pod is old and differs significantly from
+    the target. As in upstream's updater, the relative CPU and memory differences are added.
     """
     outside = ((asked < lower) | (asked > upper)).any(axis=1)
     return np.asarray(outside | ((_off(asked, target) >= SIGNIFICANT) & (age_ns >= OLD_NS)))
 
 
 def by_urgency(asked: Ints, target: Ints) -> Ints:
-    """int64[n]: those that are to get more of something first, and the furthest off of both; then as they came."""
+    """Return the update order, int64[n]: pods that scale up first, then larger differences, then input order."""
     grows = (target > asked).any(axis=1)
     return np.asarray(np.lexsort((-_off(asked, target), ~grows)))
 
@@ -76,13 +77,13 @@ def _off(asked: Ints, target: Ints) -> npt.NDArray[np.float64]:
 
 
 class VerticalAutoscaler:
-    """Samples every minute, recommends, and applies: to pods that are made, by eviction, or in place.
+    """Samples usage every minute and applies recommendations to new pods, by eviction or in place.
 
-    kills : gives (pod rows, instants) of containers that were killed for memory since it was asked last
+    `kills` returns the pod rows and times of the OOM kills since its previous call.
 
-    Pods are evicted within their budgets. Evicted or in place, half of a workload's replicas change at a time, and
-    none of one that has less than two on nodes; those that wait for a node are left alone. A pod that can't grow, on
-    its node or within its quotas, stays as it is and is tried again.
+    Evictions respect disruption budgets. In both eviction and in-place modes, at most half of a workload's replicas are
+    updated at once, and none if fewer than two are bound. Pending pods are not updated. A resize that exceeds the
+    node's capacity or a quota is retried later.
     """
 
     name = "vertical-autoscaler"
@@ -113,12 +114,12 @@ class VerticalAutoscaler:
         self._recommender = VerticalRecommender(len(self._sized), state.pod_count)
         self._rows = [state.schema.index(name) for name in (CPU, MEMORY)]
         self._number = {one.owner: number for number, one in enumerate(self._sized)}
-        # By pod: when its container began, as of the last look, and whether memory killed one soon after its start.
+        # Per pod: the container start time at the last sample, and whether it was OOM-killed soon after starting.
         self._began_ns = np.zeros(0, dtype=np.int64)
         self._hasty = np.zeros(0, dtype=np.bool_)
 
     def recommendations(self) -> Recommendations:
-        """What the workloads' pods should request by what is known now, bounds not yet heeded."""
+        """Return the current recommendations, before limit ranges, minAllowed and maxAllowed are applied."""
         return self._recommender.recommend()
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -132,7 +133,7 @@ class VerticalAutoscaler:
             if one.mode != "off" and sampled[number]:
                 self._apply(one, *self._bounds(one, found, number), now_ns)
 
-    # -- looking -------------------------------------------------------------------------
+    # -- sampling ------------------------------------------------------------------------
 
     def _sample(self, now_ns: int) -> None:
         state = self._state
@@ -157,7 +158,7 @@ class VerticalAutoscaler:
             numbers = np.array([self._number[owner] for owner in state.pod_owner[killed].tolist()], dtype=np.int64)
             self._recommender.add_oom(killed, numbers, state.pod_request[killed, self._rows[1]], at)
             for row, at_ns in zip(killed.tolist(), at.tolist(), strict=True):
-                # One that began since the last look ran for less.
+                # A container that started after the last sample ran for even less time.
                 self._hasty[row] = at_ns - self._began_ns[row] < SOON_NS
                 self._began_ns[row] = at_ns
         self._began_ns[pods] = state.pod_runs_ns[pods]
@@ -168,7 +169,10 @@ class VerticalAutoscaler:
         return (np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)), of
 
     def _bounds(self, one: SizedWorkload, found: Recommendations, number: int) -> tuple[Ints, Ints, Ints]:
-        """int64[2] each, cpu and memory: target, lower and upper bound, within limit ranges and what is allowed."""
+        """Return the target, lower bound and upper bound, clamped to limit ranges, minAllowed and maxAllowed.
+
+        Each is int64[2]: CPU and memory.
+        """
         least, most = np.array(one.least), np.array(one.most)
         spec, gate = self._workloads.spec(one.owner), self._workloads.gate
         target = np.array([found.target_cpu_milli[number], found.target_memory_bytes[number]])
@@ -180,7 +184,7 @@ class VerticalAutoscaler:
         first, second, third = (np.clip(values, least, most) for values in (target, lower, upper))
         return first, second, third
 
-    # -- acting --------------------------------------------------------------------------
+    # -- updating ------------------------------------------------------------------------
 
     def _apply(self, one: SizedWorkload, target: Ints, lower: Ints, upper: Ints, now_ns: int) -> None:
         state = self._state
@@ -191,7 +195,7 @@ class VerticalAutoscaler:
             self._workloads.set_request(one.owner, request)
         if one.mode == "initial" or not len(rows):
             return
-        # Upstream's updater sees no pod that waits for a node.
+        # Upstream's updater ignores pending pods.
         rows = rows[(state.pod_leaving[rows] == 0) & (state.pod_node[rows] >= 0)]
         asked = state.pod_request[rows][:, self._rows]
         amiss = misfits(asked, target, lower, upper, now_ns - state.pod_started[rows])
@@ -208,13 +212,13 @@ class VerticalAutoscaler:
         before = state.pod_request[wrong]
         done: list[int] = []
         for place, row in enumerate(wrong.tolist()):
-            # Who stays as it is leaves its turn to the next.
+            # A failed update does not count toward the limit.
             if len(done) >= most:
                 break
             if change(one, row, target, now_ns):
                 done.append(place)
         if done and one.mode == "in-place":
-            # Others may have waited for what these gave back.
+            # The resizes may have freed quota that other workloads need.
             self._workloads.try_again()
         self._tell(one, action, wrong[done], target, before[done], now_ns)
 
@@ -236,7 +240,7 @@ class VerticalAutoscaler:
         return True
 
     def _tell(self, one: SizedWorkload, action: str, rows: Ints, target: Ints, before: Ints, now_ns: int) -> None:
-        """before : int64[n, R], what these pods requested"""
+        """Emit a row per updated pod. `before` is int64[n, R], the pods' previous requests."""
         if len(rows):
             cpu, memory = before[:, self._rows].T
             self._sink.emit(

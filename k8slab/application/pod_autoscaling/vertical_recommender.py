@@ -1,4 +1,4 @@
-"""The VerticalPodAutoscaler's recommender for many workloads at once: samples in, requests out, as columns."""
+"""The VerticalPodAutoscaler recommender, vectorized over many workloads."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ _SHARES: Final = np.array([TARGET, LOWER, UPPER])
 
 @dataclass(frozen=True, eq=False)
 class Recommendations:
-    """int64[W] each; see domain.pod_autoscaling.vertical.estimates.Recommendation. Workloads of one container."""
+    """Recommendations for W single-container workloads. Each field is int64[W].
+
+    See domain.pod_autoscaling.vertical.estimates.Recommendation.
+    """
 
     target_cpu_milli: Ints
     lower_cpu_milli: Ints
@@ -45,14 +48,14 @@ class Recommendations:
     upper_memory_bytes: Ints
 
     def to_frame(self, names: Sequence[str]) -> pd.DataFrame:
-        """One row a workload: see the frame `recommendations`."""
+        """Return the `recommendations` frame, with one row per workload."""
         import pandas as pd
 
         return pd.DataFrame({"workload": np.array(names, dtype=object), **vars(self)})
 
 
 class _Histograms:
-    """Of one resource, all workloads'."""
+    """The histograms of all workloads for one resource."""
 
     def __init__(self, workloads: int, buckets: ExponentialBuckets, half_life_ns: int) -> None:
         self._buckets = buckets
@@ -71,7 +74,7 @@ class _Histograms:
         )  # fmt: skip
 
     def percentiles(self) -> Floats:
-        """float64[W, 3]"""
+        """Return float64[W, 3]: the target, lower and upper percentiles."""
         from k8slab.kernels.pod_autoscaling.vertical import percentiles
 
         buckets, out = self._buckets, np.empty((len(self._total), len(_SHARES)))
@@ -82,9 +85,10 @@ class _Histograms:
 
 
 class VerticalRecommender:
-    """Remembers what the pods of workloads used, and says what they should request.
+    """Records pod usage and recommends requests per workload.
 
-    workloads : W    pods : P, whose peaks of memory are told apart
+    workloads : number of workloads, W
+    pods      : number of pod rows, P; memory peaks are tracked per pod
     """
 
     def __init__(self, workloads: int, pods: int, *, half_life_ns: int = HALF_LIFE_NS) -> None:
@@ -97,7 +101,7 @@ class VerticalRecommender:
         self._peak, self._oom_peak = np.zeros(pods), np.zeros(pods)
 
     def grow(self, pods: int) -> None:
-        """There are so many pods now."""
+        """Extend the per-pod arrays to `pods` rows."""
         more = pods - len(self._peak)
         if more > 0:
             never, none = np.full(more, NEVER), np.zeros(more)
@@ -106,18 +110,18 @@ class VerticalRecommender:
             self._peak, self._oom_peak = np.concatenate([self._peak, none]), np.concatenate([self._oom_peak, none])
 
     def add_cpu(self, workload: Ints, cores: Floats, at_ns: Ints) -> None:
-        """Samples of what pods used, one a minute. All [S], in the order of time."""
+        """Add CPU samples, one per pod and minute. All arrays have shape [S] and are in time order."""
         self._cpu.add(workload, cores, np.full(len(workload), CPU_WEIGHT), at_ns)
         np.minimum.at(self._first_ns, workload, at_ns)
         np.maximum.at(self._last_ns, workload, at_ns)
         np.add.at(self._samples, workload, 1)
 
     def add_memory(self, pod: Ints, workload: Ints, memory_bytes: Floats, at_ns: Ints) -> None:
-        """Samples of what pods held; of each day of a pod the highest counts. All [S], in the order of time."""
+        """Add memory samples. Only each pod's daily peak counts. All arrays have shape [S] and are in time order."""
         self._add_memory(pod, workload, memory_bytes, at_ns, np.zeros(len(pod), dtype=np.bool_))
 
     def add_oom(self, pod: Ints, workload: Ints, request_bytes: Ints, at_ns: Ints) -> Mask:
-        """bool[n]: which of these kills count; one from before a pod's last day is too old."""
+        """Add OOM kills, and return bool[n]: which ones count. Kills before a pod's current day are too old."""
         end = self._window_end_ns[pod]
         fresh = (end == NEVER) | (at_ns >= np.where(end == NEVER, 0, end) - MEMORY_INTERVAL_NS)
         used = np.maximum(request_bytes.astype(np.float64), self._peak[pod])
@@ -128,7 +132,7 @@ class VerticalRecommender:
     def _add_memory(self, pod: Ints, workload: Ints, value: Floats, at_ns: Ints, oom: Mask) -> None:
         from k8slab.kernels.pod_autoscaling.vertical import memory_peaks
 
-        # An instant in nanoseconds is exact in float64 up to 104 days; a histogram's weight needs no more.
+        # float64 holds nanosecond times exactly for 104 days, which is precise enough for histogram weights.
         out = np.empty((2 * len(pod), 4))
         count = memory_peaks(
             pod, workload, value, at_ns, oom, MEMORY_INTERVAL_NS, self._window_end_ns, self._seen_ns, self._peak,
@@ -140,17 +144,17 @@ class VerticalRecommender:
         )
 
     def sampled(self) -> Mask:
-        """bool[W]: of which workloads anything is known; upstream recommends nothing to the others."""
+        """Return bool[W]: the workloads that have samples. Upstream gives no recommendation for the others."""
         return self._samples > 0
 
     def confidence(self) -> Floats:
-        """float64[W]: days between the samples, or cpu samples at one a minute, whichever is less."""
+        """Return float64[W]: days of history, the lesser of the time span and the CPU samples at one per minute."""
         known = self.sampled()
         span = np.where(known, self._last_ns - np.where(known, self._first_ns, 0), 0)
         return np.minimum(span / CONFIDENCE_INTERVAL_NS, self._samples / (CONFIDENCE_INTERVAL_NS / (60 * 10**9)))
 
     def recommend(self) -> Recommendations:
-        """What each workload's one container should request."""
+        """Return the recommendation for each workload's single container."""
         trust = self.confidence()
         cpu, memory = self._cpu.percentiles() * 1000.0, self._memory.percentiles()
         parts = [
@@ -162,7 +166,7 @@ class VerticalRecommender:
 
 
 def _estimated(amount: Ints, trust: Floats, multiplier: float, exponent: float, least: int) -> Ints:
-    """With margin, confidence and minimum, cut off at each step as upstream's integers are."""
+    """Apply the safety margin, confidence factor and minimum, truncating at each step as upstream does."""
     amount = amount + _cut(amount * SAFETY_MARGIN)
     if multiplier:
         doubt = np.full(len(trust), np.inf)
@@ -181,6 +185,6 @@ def _power(base: float, exponent: float) -> float:
 
 
 def _cut(values: npt.NDArray[np.floating]) -> Ints:
-    """Floats as amounts: cut off, between 0 and 10^14."""
-    # What isn't a number is 0. nan_to_num and clip take five times as long, six times a round.
+    """Truncate floats to integer amounts between 0 and 10^14."""
+    # fmax maps NaN to 0. nan_to_num with clip is five times slower, and this runs six times per sync.
     return np.asarray(np.fmin(np.fmax(values, 0.0), float(MAX_AMOUNT)), dtype=np.int64)

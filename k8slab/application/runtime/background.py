@@ -1,4 +1,4 @@
-"""A step taken again and again in a daemon thread, until told to stop."""
+"""Call a method repeatedly in a daemon thread until stopped."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _LOG: Final = logging.getLogger("k8slab")
 
 @dataclass
 class _Bell:
-    """What a waiting thread hears: that it may be due earlier, or that it is to end."""
+    """Signals a waiting thread to wake early or to exit."""
 
     rung: threading.Event = field(default_factory=threading.Event)
     over: bool = False
@@ -28,12 +28,12 @@ class _Bell:
 
 
 class BackgroundLoop:
-    """Calls a method every so many seconds, by the wall clock: simulated time needs no thread.
+    """Calls a method periodically by the wall clock. Simulated time needs no thread.
 
-    step : may say in how many seconds it wants to be called next; else that is `interval_s`
+    `step` may return the seconds until its next call. If it returns None, `interval_s` applies.
 
-    The method's object isn't kept alive by the loop; when nobody else holds it, the
-    thread ends. A step that raises is logged, and the next one comes all the same.
+    The loop holds only a weak reference to the method's object, and the thread exits once that object is collected. An
+    exception in a step is logged and does not stop the loop.
     """
 
     def __init__(self, step: Callable[[], float | None], interval_s: float, name: str) -> None:
@@ -47,16 +47,16 @@ class BackgroundLoop:
 
     @property
     def running(self) -> bool:
-        """Whether the thread is there."""
+        """Whether the thread is alive."""
         thread = self._thread
         return thread is not None and thread.is_alive()
 
     def start(self) -> None:
-        """Begin, unless it runs already. The first step comes after one interval."""
+        """Start the thread unless it is running. The first step runs after one interval."""
         with self._lock:
             if self.running:
                 return
-            # A bell of its own: one that was told to end may still be on its way out.
+            # Use a new signal, because a previous thread may still be exiting.
             self._bell = _Bell()
             self._last_wish.detach()
             self._last_wish = weakref.finalize(self, self._bell.end)
@@ -65,15 +65,15 @@ class BackgroundLoop:
             self._thread.start()
 
     def wake(self) -> None:
-        """Take the next step now: something is due before what the last one said."""
+        """Run the next step now, ahead of its scheduled time."""
         self._bell.ring()
 
     def end(self) -> None:
-        """Stop without waiting for the thread, which may want a lock that the caller holds."""
+        """Request a stop without joining the thread, which may need a lock that the caller holds."""
         self._bell.end()
 
     def stop(self) -> None:
-        """Stop, and return when the thread has ended; at once if a step itself calls this."""
+        """Stop the thread and wait for it to exit. When called from a step, return immediately."""
         self._bell.end()
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():
@@ -87,7 +87,7 @@ def _run(step: weakref.WeakMethod[Callable[[], float | None]], interval_s: float
         if bell.over:
             return
         bell.rung.clear()
-        if bell.over:  # told between the two
+        if bell.over:  # stop was requested between the first check and clear()
             return
         method = step()
         if method is None:
@@ -96,6 +96,6 @@ def _run(step: weakref.WeakMethod[Callable[[], float | None]], interval_s: float
         try:
             wait_s = method()
         except Exception:
-            _LOG.exception("a background step failed; the next comes in %s s", interval_s)
-        # Held over the wait, it would keep its object alive.
+            _LOG.exception("a background step failed; the next runs in %s s", interval_s)
+        # A strong reference would keep the object alive during the wait.
         del method

@@ -1,4 +1,4 @@
-"""The calendar: who is called when. One loop drives all controllers, simulated or live."""
+"""The event calendar, which runs all controllers in both simulations and live clusters."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from k8slab.domain.ports import ClockPort, ControllerPort
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.kernels.runtime.fast_forward_columns import Rounds
 
-# So often may loops answer one another within one instant; none that settles comes near.
+# Maximum rounds in which controllers may trigger each other within one time step. Converging ones need far fewer.
 ROUNDS: Final = 1000
 
 
 class Rank(IntEnum):
-    """The order within an instant: first what happens, then what is noticed, then what is done about it.
+    """The order of controllers within a time step: first events, then detection, then reaction.
 
-    Pods end and nodes fail before anybody looks; the scheduler comes last, so that what
-    any other loop made pending is placed in the same instant, on what the others left.
+    Pods finish and nodes fail before any controller observes them. The scheduler runs last, so a pod that another
+    controller made pending is placed in the same time step, on the capacity that remains.
     """
 
     FAULTS = 10
@@ -38,7 +38,7 @@ class Rank(IntEnum):
 
 
 class Ticks:
-    """The instants of a loop with a period: `start_ns`, then every `period_ns`.
+    """The schedule of a periodic controller: `start_ns`, then every `period_ns`.
 
     >>> ticks = Ticks(15, start_ns=5)
     >>> ticks.next_ns, ticks.take(5), ticks.next_ns, ticks.take(52), ticks.next_ns
@@ -47,48 +47,51 @@ class Ticks:
 
     def __init__(self, period_ns: int, start_ns: int = 0) -> None:
         if period_ns <= 0:
-            raise InputError(f"a loop with a period of {period_ns:,} ns; wanted more than 0")
+            raise InputError(f"controller period is {period_ns:,} ns; expected a value above 0")
         self.period_ns = period_ns
         self.next_ns = start_ns
 
     def take(self, now_ns: int) -> None:
-        """The tick that was due is done; those that a sleeping machine missed aren't made up for."""
+        """Complete the due tick. Missed ticks, for example while the machine was suspended, are skipped."""
         missed = max(0, now_ns - self.next_ns) // self.period_ns
         self.next_ns += (missed + 1) * self.period_ns
 
 
 @runtime_checkable
 class FarSighted(ControllerPort, Protocol):
-    """A controller that can go ahead alone through those of its instants that concern nobody else."""
+    """A controller that can run ahead through steps that affect no other controller, and roll them back."""
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        """Live through its instants before this one, up to the first at which it would act or tell; that instant, or
-        `before_ns`. Only while nothing that it looks at changes until then but by time."""
+        """Run the steps before `before_ns`, stopping at the first one that would act or emit an event.
+
+        Return the time of that step, or `before_ns`. The result is valid only while the controller's inputs change with
+        time alone.
+        """
 
     def go_back(self, to_ns: int) -> None:
-        """Something changes at `to_ns` after all: be as if the last look ahead had ended there."""
+        """Undo the last lookahead from `to_ns` on, because an input changes at that time."""
 
 
 @runtime_checkable
 class Patient(ControllerPort, Protocol):
-    """A controller that looks around in rounds, most of them for nothing, and can tell what it would take."""
+    """A controller that scans periodically and can state the conditions under which its scans have no effect."""
 
     def rounds(self, now_ns: int) -> Rounds | None:
-        """Its next rounds, if they are for nothing while only what they say doesn't happen; None if that can't be told.
+        """Return the upcoming scans and the conditions for skipping them, or None if these are unknown.
 
-        Rounds.before_ns : what else it is due for
+        The result's `before_ns` is the next time at which the controller is due for other work.
         """
 
     def skip_rounds(self, before_ns: int) -> None:
-        """Those before this instant were for nothing, or are to be made now as they would have been."""
+        """Skip the scans before `before_ns`. Any deferred scans run now, with their original results."""
 
 
 class LeaperPort(Protocol):
-    """Lives through many instants of some controllers at once, with the same outcome."""
+    """Simulates many time steps of a set of controllers at once, with the same result as single steps."""
 
     @property
     def covers(self) -> Collection[ControllerPort]:
-        """The controllers that it stands for."""
+        """The controllers whose work is simulated."""
 
     def leap(
         self,
@@ -100,33 +103,36 @@ class LeaperPort(Protocol):
         heeded: Collection[int],
         rounds: Rounds | None,
     ) -> bool:
-        """Live through all that they do before this instant, and these look ahead beside them.
+        """Simulate the covered controllers up to, but excluding, `before_ns`.
 
-        some_may_wait  : whether an instant in which a pod finds no node may be one of them
-        may_join       : whether one in which such a node joins may be
-        heeded         : none may in which a pod is bound to one of these nodes, or ends there
-        rounds         : of somebody who looks around, up to the first of them that isn't for nothing; None for nobody
+        lookahead     : controllers that look ahead over the same interval
+        allow_pending : whether the interval may include a step in which a pod is unschedulable
+        may_join      : returns whether the interval may include the joining of a given node
+        watched_nodes : the interval ends before a pod is bound to, or finishes on, one of these nodes
+        scans         : a scan schedule, or None. The interval ends before the first scan that cannot be skipped
 
-        False, and nobody went ahead, where that must go step by step.
+        Return False, with no controller advanced, if the next step must run individually.
         """
 
 
 class Calendar:
-    """Calls each controller when it is due, by rank and then by name, until none is due at this instant.
+    """Runs controllers when they are due, ordered by rank and name, until none is due in the time step.
 
-    clock       : a VirtualClock jumps from one instant to the next, a WallClock sleeps
-    controllers : no two of one name
-    lock        : held while an instant's controllers run; the state's, where others use the state as well
+    clock       : a VirtualClock jumps to the next time step, and a WallClock sleeps until it
+    controllers : must have unique names
+    lock        : held during each time step. Pass the state's lock if other threads use the state
 
-    A controller that has `heeds_pods = False` promises not to be woken by pods that come,
-    are bound and succeed; if all do, a leaper may live through long stretches of that. One that
-    has `heeds_waiting = True` beside is woken by pods that find no node, one that has `heeds_pods_on` by those
-    that are bound to these nodes or end there; where all have `heeds_nodes = False`, nobody is woken by nodes that
-    join, but by those of whose labels and taints a `heeds_node` says so.
+    Controllers allow fast-forwarding by declaring the events that they watch:
+
+    - `heeds_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding requires
+      this of every controller that the fast-forwarder does not cover.
+    - `heeds_waiting = True`: unschedulable pods wake it.
+    - `heeds_pods_on`: bindings and completions on these nodes wake it.
+    - `heeds_nodes = False`: joining nodes do not wake it, unless `heeds_node(labels, taints)` returns True.
     """
 
     leaper: LeaperPort | None = None
-    # Rounds allowed per instant in addition to ROUNDS, for work that is known to be sequential and finite.
+    # Rounds allowed per time step in addition to MAX_ROUNDS, for work that is known to be sequential and finite.
     extra_rounds = 0
 
     def __init__(
@@ -139,7 +145,7 @@ class Calendar:
         self._lock = lock if lock is not None else nullcontext()
         self._controllers: list[ControllerPort] = []
         self._far_sighted: list[FarSighted] = []
-        # The first of those that have rounds: whether one has takes long to ask.
+        # The first ScanningController, cached because protocol checks are slow.
         self._patient: Patient | None = None
         self._heeding_some: list[Any] = []
         self._heeds_node: list[Callable[..., bool]] = []
@@ -148,11 +154,11 @@ class Calendar:
 
     @property
     def controllers(self) -> tuple[ControllerPort, ...]:
-        """In the order in which they are called."""
+        """The controllers in execution order."""
         return tuple(self._controllers)
 
     def add(self, controller: ControllerPort) -> None:
-        """One more controller. Raises StateConflict if one has its name."""
+        """Add a controller. Raises StateConflict if its name is taken."""
         if any(other.name == controller.name for other in self._controllers):
             raise StateConflict(f"two controllers are named {controller.name!r}")
         self._controllers.append(controller)
@@ -162,7 +168,7 @@ class Calendar:
         self._sort_out()
 
     def remove(self, name: str) -> None:
-        """Call this controller no more. UnknownName if there is none of this name."""
+        """Remove a controller by name. Raises UnknownName if there is none."""
         names = [one.name for one in self._controllers]
         if name not in names:
             raise UnknownName("controller", name, names)
@@ -171,7 +177,7 @@ class Calendar:
         self._sort_out()
 
     def wrap(self, make: Callable[[ControllerPort], ControllerPort]) -> None:
-        """Let each controller be called through what `make` makes of it: of the same name and rank."""
+        """Replace each controller with `make(controller)`, which must have the same name and rank."""
         self._controllers = [make(one) for one in self._controllers]
         self._far_sighted = [one for one in self._controllers if isinstance(one, FarSighted)]
         self._sort_out()
@@ -182,16 +188,16 @@ class Calendar:
         self._heeds_node = [one.heeds_node for one in self._controllers if hasattr(one, "heeds_node")]
 
     def next_ns(self) -> int:
-        """When a controller is due next, NEVER if none is."""
+        """Return the next time at which a controller is due, or NEVER."""
         return max(min(self._due_ns(), default=NEVER), self._clock.now())
 
     def _due_ns(self) -> list[int]:
-        """Of each controller."""
+        """Return the time at which each controller is due."""
         now_ns = self._clock.now()
         return [NEVER if (at_ns := one.next_ns(now_ns)) is None else at_ns for one in self._controllers]
 
     def step(self) -> bool:
-        """Run all that are due now, again until none is; False if nobody was."""
+        """Run the due controllers repeatedly until none is due. Return whether any ran."""
         now_ns = self._clock.now()
         with self._lock:
             for round_number in range(ROUNDS + self.extra_rounds):
@@ -199,19 +205,18 @@ class Calendar:
                 if not ran:
                     return round_number > 0
         raise StateConflict(
-            f"controllers wake one another without end at {now_ns:,} ns: {', '.join(one.name for one in ran)}"
+            f"controllers trigger each other endlessly at {now_ns:,} ns: {', '.join(one.name for one in ran)}"
         )
 
     def run_until(self, until_ns: int, each: Callable[[int], None] | None = None) -> None:
-        """Live through all instants up to and with `until_ns`, and let it be that late.
+        """Run all time steps up to and including `until_ns`, and advance the clock to that time.
 
-        each : called after every instant with its time
-
-        Raises InputError if that is past.
+        `on_step` is called with the time after each step or fast-forward interval. Raises InputError if `until_ns` is
+        in the past.
         """
         now_ns = self._clock.now()
         if until_ns < now_ns:
-            raise InputError(f"can't run until {until_ns:,} ns: it is {now_ns:,} ns, and time doesn't go back")
+            raise InputError(f"cannot run until {until_ns:,} ns: the clock is already at {now_ns:,} ns")
         while True:
             due_ns = self._due_ns()
             at_ns = max(min(due_ns, default=NEVER), self._clock.now())
@@ -225,7 +230,10 @@ class Calendar:
         self._clock.sleep_until(until_ns)
 
     def _leaps(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
-        """Whether the leaper lived through what comes before anybody else is due. due_ns : of each controller"""
+        """Try to fast-forward until an uncovered controller is due. Return whether any progress was made.
+
+        `due_ns` holds the time at which each controller is due.
+        """
         leaper, patient = self.leaper, self._patient
         if leaper is None:
             return False
@@ -240,13 +248,13 @@ class Calendar:
         if before_ns <= at_ns or _any_heeds("heeds_pods", others, default=True):
             return False
         may_join = (lambda _: False) if _any_heeds("heeds_nodes", others, default=True) else self._is_unheeded
-        # One whose turn comes after somebody else's needn't be asked, unless pods that wait would wake it.
+        # The scan schedule is needed only if the scanner is due before the others or watches pending pods.
         in_time = own_ns < before_ns or getattr(patient, "heeds_waiting", False)
         rounds = patient.rounds(self._clock.now()) if patient is not None and in_time else None
         if patient is not None and rounds is not None:
             if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
-                return False  # it acts whenever it is due, and is the first that is
-            # Rounds say themselves what comes of pods that wait.
+                return False  # none of its scans can be skipped, and it is due first
+            # The scan schedule already accounts for pending pods.
             own_ns = rounds.before_ns
             others.remove(patient)
         if own_ns <= at_ns:
@@ -265,7 +273,7 @@ class Calendar:
         return not any(heeds(node.labels, node.taints) for heeds in self._heeds_node)
 
     def _round(self, now_ns: int) -> list[ControllerPort]:
-        """Run each that is due when its turn comes; gives those."""
+        """Run each controller that is due when its turn comes, and return those that ran."""
         ran = []
         for one in self._controllers:
             at_ns = one.next_ns(now_ns)

@@ -1,4 +1,4 @@
-"""The control loop: everything that runs by itself, on one calendar by the wall clock."""
+"""The control loop of a live cluster, which runs all controllers on one event calendar."""
 
 from __future__ import annotations
 
@@ -17,15 +17,12 @@ from k8slab.domain.ports import AutoScalerPort, ClockPort, ControllerPort, Healt
 from k8slab.domain.raft.errors import NotLeader
 
 _LOG: Final = logging.getLogger("k8slab")
-# The services' checks of pods and nodes.
+# Names of the health monitor's periodic checks.
 HEALTH_CHECKS: Final = ("pod-check", "node-check")
 
 
 class PeriodicController:
-    """A service's check as a control loop: every so often, and when it is asked for.
-
-    act : called without arguments
-    """
+    """A controller that calls `act` without arguments, periodically and on request."""
 
     def __init__(self, name: str, rank: int, act: Callable[[], object], period_ns: int, start_ns: int) -> None:
         self.name = name
@@ -37,20 +34,20 @@ class PeriodicController:
         return self._ticks.next_ns
 
     def run_once(self, now_ns: int) -> None:
-        # Taken first: what fails is tried again a period later, and not at once for ever.
+        # Advance first, so that a failing check is retried after one period instead of in a tight loop.
         self._ticks.take(now_ns)
         self._act()
 
     def ask(self, now_ns: int) -> None:
-        """Be due now; the next time is a period later."""
+        """Make the controller due now. The following run is one period later."""
         self._ticks.next_ns = now_ns
 
 
 class _Sheltered:
-    """A controller that fails alone: the others go on, and it rests for a while.
+    """Wraps a controller so that an exception suspends it temporarily without stopping the others.
 
-    resting : until when whoever failed does, by name
-    failed  : told of each failure and its time; makes it rest, and says until when
+    retry_ns   : by controller name, the time until which it is suspended
+    on_failure : called with the name, exception and time. It suspends the controller and returns the retry time
     """
 
     def __init__(
@@ -75,20 +72,39 @@ class _Sheltered:
         try:
             self._controller.run_once(now_ns)
         except NotLeader:
-            raise  # nor may any other decide
+            raise  # without leadership, no other controller may act either
         except Exception as failure:
             self._failed(self.name, failure, now_ns)
 
 
 class ControlLoop:
-    """The services' checks and any further controllers on one calendar: the one that simulations run on, too.
+    """Runs the services' periodic checks, and any other controllers, on the calendar that simulations use.
 
-    interval_s : how often the services check
-    lock       : held while an instant's controllers run
+    Each round detects and heals failures, scales deployments and then places pending pods, so a pod that becomes
+    pending is placed in the same round. As in Kubernetes, a failing controller does not block the others. Its exception
+    is logged, and it is retried after `interval_s`.
 
-    What failed is noticed and healed, deployments are scaled, what waits is placed: in this
-    order, so that what one made pending needn't wait for the next round. As in Kubernetes, where each runs by itself,
-    one that raises keeps no other from its work: that is logged, and it is tried again `interval_s` later.
+    Parameters
+    ----------
+    monitor : HealthMonitorPort
+        Checks the health of pods and nodes.
+    autoscaler : AutoScalerPort
+        Scales deployments.
+    scheduler : PodScheduler
+        Places pending pods.
+    consensus : ConsensusManager
+        Sends Raft heartbeats.
+    clock : ClockPort
+        The time source.
+    interval_s : float
+        The time between checks, in seconds.
+    lock : context manager, optional
+        A reentrant lock that is held during each time step. The default is a new lock.
+
+    Attributes
+    ----------
+    calendar : Calendar
+        The event calendar that runs the controllers.
     """
 
     def __init__(
@@ -103,7 +119,7 @@ class ControlLoop:
         lock: AbstractContextManager[Any] | None = None,
     ) -> None:
         self._clock = clock
-        # Whoever adds a controller waits until the instant is over.
+        # Adding a controller blocks until the current time step ends.
         self._lock = lock if lock is not None else threading.RLock()
         period_ns = max(round(interval_s * SECOND_NS), 1)
         checks = (
@@ -123,23 +139,51 @@ class ControlLoop:
             self.add(service)
 
     def add(self, controller: ControllerPort) -> None:
-        """One more controller. Raises StateConflict if one has its name."""
+        """Add a controller.
+
+        Parameters
+        ----------
+        controller : ControllerPort
+            The controller to run.
+
+        Raises
+        ------
+        StateConflict
+            If its name is taken.
+        """
         with self._lock:
             self.calendar.add(_Sheltered(controller, self._resting, self._failed))
 
     def _failed(self, name: str, failure: Exception, now_ns: int) -> int:
         self._resting[name] = until_ns = now_ns + self._period_ns
         self._failures.append(failure)
-        _LOG.error("controller %r failed; tried again in %g s", name, self._period_ns / SECOND_NS, exc_info=failure)
+        _LOG.error("controller %r failed; retrying in %g s", name, self._period_ns / SECOND_NS, exc_info=failure)
         return until_ns
 
     def remove(self, name: str) -> None:
-        """Call this controller no more. Raises UnknownName if there is none of this name."""
+        """Remove a controller.
+
+        Parameters
+        ----------
+        name : str
+            The name of the controller.
+
+        Raises
+        ------
+        UnknownName
+            If no controller has this name.
+        """
         with self._lock:
             self.calendar.remove(name)
 
     def replace_health_checks(self, controllers: Iterable[ControllerPort]) -> None:
-        """Let these look after nodes and pods, and the services' checks of them no more."""
+        """Replace the monitor's pod and node checks with other controllers.
+
+        Parameters
+        ----------
+        controllers : iterable of ControllerPort
+            The controllers that take over health checking.
+        """
         with self._lock:
             for name in HEALTH_CHECKS:
                 self.calendar.remove(name)
@@ -148,9 +192,12 @@ class ControlLoop:
                 self.add(controller)
 
     def step(self) -> None:
-        """Check everything now, and let every controller that is due have its turn.
+        """Run all checks now, along with every other controller that is due.
 
-        Raises what the first of them raised that failed, once all have had theirs.
+        Raises
+        ------
+        Exception
+            The first exception that a controller raised, after all controllers have run.
         """
         with self._lock:
             now_ns = self._clock.now()
@@ -162,14 +209,20 @@ class ControlLoop:
                 raise failure
 
     def _turn(self) -> None:
-        """Let those have their turn who are due."""
-        # Another thread may be about to say what failed in its turn.
+        """Run the controllers that are due."""
+        # Lock before clearing, because another thread may be about to raise the failures of its own step.
         with self._lock:
             self._failures = []
             self.calendar.step()
 
     def run_due(self) -> float | None:
-        """Let those have their turn who are due; gives in how many seconds the next is, None for never."""
+        """Run the controllers that are due.
+
+        Returns
+        -------
+        float or None
+            The seconds until the next controller is due, or None if none is scheduled.
+        """
         self._turn()
         at_ns = self.calendar.next_ns()
         return None if at_ns == NEVER else max(at_ns - self._clock.now(), 0) / SECOND_NS

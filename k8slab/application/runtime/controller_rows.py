@@ -1,4 +1,4 @@
-"""What the controllers of a live cluster tell: rows by table, and what was done about pods and nodes as events."""
+"""The event sink of a live cluster: recent rows per table, and healing events."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ ROWS_KEPT: Final = 1000
 
 
 class ControllerRows:
-    """Keeps the last thousand rows of each table of domain.run_tables. Implements EventSinkPort.
+    """An EventSinkPort that keeps the last 1,000 rows of each table in domain.run_tables.
 
-    record : takes what was done about pods and nodes, as an event each
+    `record` is called with a SelfHealingEvent for each row of the `healing` table.
     """
 
-    # Where several decide: what they all have told.
+    # Attributes that are replicated in a Raft cluster.
     MEMORY: Final = ("_recorded", "_rows")
 
     def __init__(self, state: ClusterStatePort, record: Callable[[SelfHealingEvent], None]) -> None:
@@ -34,18 +34,18 @@ class ControllerRows:
         self._rows: dict[str, deque[dict[str, Any]]] = {name: deque(maxlen=ROWS_KEPT) for name in TABLES}
 
     def join(self, intents: IntentPort) -> None:
-        """Tell alike with others from now on."""
+        """Replicate emitted rows across a Raft cluster."""
         replicate(self, "rows", intents, verbs=("emit",), memory=self.MEMORY)
 
     def of(self, table: str) -> list[dict[str, Any]]:
-        """What was told in a table, the last thousand rows, oldest first."""
+        """Return the last 1,000 rows of a table, oldest first."""
         with self._state.lock:
             if table not in self._rows:
                 raise UnknownName("table", table, self._rows)
             return [dict(row) for row in self._rows[table]]
 
     def emit(self, table: str, **columns: Any) -> None:
-        """Rows of controllers; healing becomes events as well."""
+        """Store rows. Rows of the `healing` table are also recorded as healing events."""
         names = list(columns)
         for values in zip(*np.broadcast_arrays(*map(np.atleast_1d, columns.values())), strict=True):
             row: dict[str, Any] = {

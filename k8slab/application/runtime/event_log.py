@@ -1,4 +1,4 @@
-"""What control loops did, as columns: the rows of k8slab.domain.run_tables, kept in order."""
+"""An in-memory log of controller events, with the tables defined in k8slab.domain.run_tables."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from k8slab.domain.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
 _MANY: Final = frozenset((np.ndarray, list))
-# Of these, a scan that is made afterwards tells late.
+# Deferred autoscaler scans emit rows to these tables late, so they must be sorted by time.
 _BY_TIME: Final = ("events", "node_scaling")
 _IN_ORDER: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
 
 
 class EventLog:
-    """Keeps every row that is emitted.
+    """Stores every emitted row.
 
     >>> log = EventLog()
     >>> log.emit("healing", time_ns=5, action="restart", reason="crash", pod_row=3, node_row=1, success=True, detail="")
@@ -31,25 +31,25 @@ class EventLog:
         self._rows: dict[str, list[tuple[Any, ...]]] = {table: [] for table in TABLES}
 
     def emit(self, table: str, **columns: Any) -> None:
-        """Add a row, or one for each element of the arrays among the values."""
+        """Add one row, or one row per element if any value is an array or a list."""
         fields = TABLES[table]
-        assert columns.keys() == fields.keys(), f"{table}: columns {sorted(columns)}, wanted {sorted(fields)}"
+        assert columns.keys() == fields.keys(), f"{table}: columns {sorted(columns)}, expected {sorted(fields)}"
         values = _IN_ORDER[table](columns)
         if _MANY.isdisjoint(map(type, values)):
             self._rows[table].append(values)
             return
         values = [value.tolist() if type(value) is np.ndarray else value for value in values]
         counts = {len(value) for value in values if type(value) is list}
-        assert len(counts) == 1, f"{table}: columns of {sorted(counts)} rows"
+        assert len(counts) == 1, f"{table}: columns have different lengths: {sorted(counts)}"
         (count,) = counts
         self._rows[table] += zip(*[value if type(value) is list else [value] * count for value in values], strict=True)
 
     def count(self, table: str) -> int:
-        """How many rows a table has."""
+        """Return the number of rows in a table."""
         return len(self._rows[table])
 
     def columns(self, table: str) -> dict[str, npt.NDArray[Any]]:
-        """The table as arrays by name, in the order the rows happened."""
+        """Return a table as arrays by column name, in time order."""
         told = self.since(table, 0)
         if table not in _BY_TIME:
             return told
@@ -57,7 +57,7 @@ class EventLog:
         return {name: column[order] for name, column in told.items()}
 
     def since(self, table: str, first: int) -> dict[str, npt.NDArray[Any]]:
-        """The same of all rows but the first so many, as they were told."""
+        """Return the rows from index `first` on, as arrays by column name, in emission order."""
         rows = self._rows[table][first:]
         width = len(TABLES[table])
         flat = list(chain.from_iterable(rows))

@@ -1,4 +1,4 @@
-"""Who is where: pods and the nodes that are charged for them, kept in step through the two repositories."""
+"""Keep pod placement and node usage consistent across a pod repository and a node repository."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ _REGISTRY: Final = threading.Lock()
 
 
 class Ledger:
-    """The verbs that move pods, for any pair of repositories.
+    """Operations that move pods, for any pair of repositories.
 
-    After each verb a pod stands in the `pods` of exactly the node that it is on, and
-    that node is charged for it once. Repositories that share a state see to that
-    themselves when the pod is saved. `lock` is one for all services on the same node
-    repository: hold it from deciding to acting.
+    After each operation, a pod is listed in the `pods` of exactly the node that it is on, and its requests count once
+    toward that node's usage. Repositories that share a state do this themselves when the pod is saved.
+
+    All services on one node repository share `lock`. Hold it from making a decision until the decision is applied.
     """
 
     def __init__(self, pods: PodRepositoryPort, nodes: NodeRepositoryPort) -> None:
@@ -33,7 +33,7 @@ class Ledger:
         self._shared = state_of(nodes) is not None and state_of(nodes) is state_of(pods)
 
     def assign(self, pod: Pod, node_id: str) -> None:
-        """Store the pod as running on this node, and say so in `pod`."""
+        """Store the pod as running on the node, and update `pod` to match."""
         with self.lock:
             held = self._stored(pod.pod_id)
             if held is not None and held.node_id and (held.node_id != node_id or _request(held) != _request(pod)):
@@ -42,7 +42,7 @@ class Ledger:
             self._charge(node_id, pod, +1)
 
     def release(self, pod: Pod) -> None:
-        """Store the pod as waiting for a node, and say so in `pod`; its node gets the resources back."""
+        """Store the pod as pending, update `pod` to match, and release its resources."""
         with self.lock:
             held = self._stored(pod.pod_id)
             self._store(pod, "", PodPhase.PENDING)
@@ -50,7 +50,7 @@ class Ledger:
                 self._charge(held.node_id, held, -1)
 
     def remove(self, pod: Pod) -> None:
-        """Delete the pod; its node gets the resources back."""
+        """Delete the pod and release its resources."""
         with self.lock:
             held = self._stored(pod.pod_id)
             if held is not None:
@@ -58,7 +58,7 @@ class Ledger:
                 self._charge(held.node_id, held, -1)
 
     def settle(self) -> None:
-        """Give back what pods that succeeded hold: repositories without a shared state can't know."""
+        """Release the resources of succeeded pods, which repositories without a shared state do not do themselves."""
         if self._shared:
             return
         with self.lock:
@@ -67,17 +67,17 @@ class Ledger:
                     self._charge(pod.node_id, pod, -1)
 
     def _stored(self, pod_id: str) -> Pod | None:
-        # A copy: there are repositories that hand out the very object that they keep.
+        # Copy, because some repositories return the object that they store.
         pod = self.pods.get_pod(pod_id)
         return None if pod is None else replace(pod)
 
     def _store(self, pod: Pod, node_id: str, phase: PodPhase) -> None:
-        # Saved first, so that an adapter that raises leaves the caller's object as it was.
+        # Save first, so that the caller's object is unchanged if the adapter raises.
         self.pods.save_pod(replace(pod, node_id=node_id, phase=phase))
         pod.node_id, pod.phase = node_id, phase
 
     def _charge(self, node_id: str, pod: Pod, sign: int) -> None:
-        """Add the pod to the node, or take it off, unless that is so already."""
+        """Add the pod to the node (`sign` is +1) or remove it (-1). Idempotent."""
         if self._shared:
             return
         node = self.nodes.get_node(node_id) if node_id else None
@@ -93,21 +93,21 @@ class Ledger:
 
 
 def update(entity: E, newer: E) -> None:
-    """Make an object that a caller holds equal to a newer value."""
+    """Copy all fields of `newer` into `entity`."""
     for field in fields(entity):
         setattr(entity, field.name, getattr(newer, field.name))
 
 
 def state_of(repository: object) -> ClusterStatePort | None:
-    """The state that a repository is a window on, None if it is a plain one."""
+    """Return the state that backs a repository, or None if it has none."""
     state = getattr(repository, "state", None)
     return state if isinstance(state, ClusterStatePort) else None
 
 
 def lock_of(repository: object) -> AbstractContextManager[Any]:
-    """The reentrant lock that services hold over a repository: its state's, or one that is kept for it here.
+    """Return the reentrant lock for a repository: its state's lock, or one that is registered here.
 
-    A repository that can't be looked up in a dictionary shares a lock with others of its kind.
+    Repositories that cannot be keys of a WeakKeyDictionary all share one lock.
     """
     state = state_of(repository)
     if state is not None:
@@ -124,5 +124,5 @@ def _request(pod: Pod) -> tuple[float, float]:
 
 
 def _sum(used: float, change: float) -> float:
-    # To a billionth, Kubernetes' own precision: 0.1 + 0.2 - 0.3 is to be 0, not 5e-17.
+    # Round to Kubernetes' precision of 1e-9, so that 0.1 + 0.2 - 0.3 is 0 instead of 5e-17.
     return max(round(used + change, 9), 0)

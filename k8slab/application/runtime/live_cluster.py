@@ -1,4 +1,4 @@
-"""The controllers of simulated runs on a live cluster: workloads, autoscalers, budgets, evictions."""
+"""Run the simulation's controllers on a live cluster: workloads, autoscalers, disruption budgets and evictions."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ from k8slab.validation import check_integer
 
 
 class LiveCluster:
-    """Adds the controllers to a control loop when they are first needed.
+    """Adds controllers to a control loop when they are first needed.
 
-    draining : who evicts, by which budgets, and where that is told; drains begun there are this cluster's as well
-    intents  : where several facades decide; None where one decides alone
+    draining : the evictor, disruption budgets and event sink. Drains started through it belong to this cluster too
+    intents  : the channel for replicated commands, or None without Raft peers
 
-    Every verb takes the state's lock. See KubernetesOrchestrator for what each does. Where several decide, what the
-    controllers have in mind (drains under way, pods that are given their grace, back-offs, what was told) is the
-    same for all, so that whoever leads next goes on with it.
+    Every operation takes the state's lock. See KubernetesOrchestrator for what each one does. With peers, controller
+    state (active drains, terminating pods, backoffs and emitted events) is replicated, so that the next leader can
+    continue.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class LiveCluster:
         control.add(self.workloads)
 
     def preempting(self, policy: Policy, seed: int = 0) -> LivePreemption:
-        """How pods that fit nowhere get room by this policy: others go with their grace, budgets are heeded."""
+        """Enable preemption under a policy. Victims get their grace period, and budgets are respected."""
         workloads = self.workloads
         preemptor = Preemptor(
             self._state, policy, self.evictor, self.budgets, self.rows, seed=seed,
@@ -95,7 +95,7 @@ class LiveCluster:
     def admitting(
         self, rules: Sequence[NamespaceRules], priority_classes: Mapping[str, int], limits_of: Callable[[int], Limits]
     ) -> Admission:
-        """Quotas and limit ranges before every pod that enters from now on; what is there already is charged."""
+        """Apply quotas and limit ranges to all new pods. Existing pods count toward the quotas."""
         with self._state.lock:
             workloads = self.workloads
             admission = Admission(
@@ -113,7 +113,7 @@ class LiveCluster:
         intents.keep("scalers", self._scaled, self._scale_these)
 
     def _scaled(self) -> dict[str, HorizontalPodAutoscaler]:
-        """Who is autoscaled, and how."""
+        """Return the HPA of each autoscaled deployment."""
         return {name: scaler.autoscalers[0].hpa for name, scaler in self._scalers.items()}
 
     def _scale_these(self, wanted: dict[str, HorizontalPodAutoscaler]) -> None:
@@ -123,12 +123,12 @@ class LiveCluster:
     # -- workloads ------------------------------------------------------------------------
 
     def deploy(self, name: str, template: Pod, replicas: int) -> None:
-        """Keep so many pods like this one."""
+        """Create a Deployment with `replicas` pods based on `template`."""
         replicas = check_integer(replicas, f"deployment {name!r}: replicas", 0)
         REPLICAS.check(replicas, f"deployment {name!r}")
         with self._state.lock:
             request = self._state.schema.vector({PODS: 1, **request_of(template)})
-            # A policy that preempts knows budgets by their pods' labels.
+            # A preempting policy matches budgets to pods by label.
             known_by = {} if self._preemption is None else {WORKLOAD: name}
             self.workloads.add(
                 WorkloadSpec(
@@ -138,22 +138,22 @@ class LiveCluster:
             )  # fmt: skip
 
     def scale(self, name: str, replicas: int) -> None:
-        """Another number of pods."""
+        """Set the replica count of a deployment."""
         with self._state.lock:
             self.workloads.scale(self.workloads.owner(name), replicas)
 
     def autoscale(self, name: str, hpa: HorizontalPodAutoscaler | None) -> None:
-        """Scale a deployment by this autoscaler from now on, and by no other; None for by none."""
+        """Set the autoscaler of a deployment, replacing any previous one. None removes it."""
         with self._state.lock:
             self.workloads.owner(name)
             if self._scaled().get(name) == hpa:
-                # It goes on with what it remembers: whoever can't say whether this was done may ask again.
+                # Keep the existing history, so that a caller can safely retry after an unknown outcome.
                 return
             if name in self._scalers:
                 self._control.remove(self._scalers.pop(name).name)
             if hpa is None:
                 return
-            # A few pods: the scalar rule, which needs nothing compiled.
+            # With few pods, the scalar engine is fast enough and needs no compilation.
             scaler = HorizontalScaler(
                 self._state, self.workloads, self._metrics, self.rows, [ScaledWorkload(name, name, hpa)],
                 compiled=False, start_ns=self._clock.now(), name=f"horizontal-autoscaler/{name}",
@@ -162,14 +162,14 @@ class LiveCluster:
             self._control.add(scaler)
 
     def conditions(self, name: str) -> dict[str, Condition]:
-        """An autoscaler's conditions."""
+        """Return the status conditions of a deployment's autoscaler."""
         with self._state.lock:
             if name not in self._scalers:
                 raise UnknownName("autoscaled deployment", name, self._scalers)
             return dict(self._scalers[name].conditions(name))
 
     def take_over(self) -> None:
-        """Go on for another live cluster, whose state this one shares by replication."""
+        """Rebuild controller state from the replicated cluster state after becoming the leader."""
         with self._state.lock:
             self.workloads.adopt()
             if self._admission is not None:
@@ -197,10 +197,10 @@ class LiveCluster:
         move_after: int | None,
         period_ns: int,
     ) -> None:
-        """Let the controllers look after nodes and pods from now on."""
+        """Replace the basic health checks with the Kubernetes node and pod health controllers."""
         with self._state.lock:
             if self._health is not None:
-                raise StateConflict("nodes and pods are looked after as in Kubernetes already")
+                raise StateConflict("heal_as_kubernetes() has already been called")
             health = LiveHealth(
                 self._state, self.rows, self.workloads, self.evictor, heartbeats, detector=detector, probes=probes,
                 move_after=move_after,
@@ -212,18 +212,18 @@ class LiveCluster:
             self._health = health
 
     def report_ill(self, pod_id: str) -> None:
-        """A pod's application answers its probes no more."""
+        """Make a pod fail its probes."""
         with self._state.lock:
             self._prober().fall_ill(self._one_pod(pod_id), self._clock.now())
 
     def report_well(self, pod_id: str) -> None:
-        """It answers again."""
+        """Make a pod pass its probes again."""
         with self._state.lock:
             self._prober().get_well(self._one_pod(pod_id), self._clock.now())
 
     def _prober(self) -> PodProber:
         if self._health is None:
-            raise StateConflict("nobody probes pods here yet: call heal_as_kubernetes() first")
+            raise StateConflict("Pod probes are not enabled. Call heal_as_kubernetes() first.")
         return self._health.prober
 
     def _one_pod(self, pod_id: str) -> Ints:
@@ -232,24 +232,24 @@ class LiveCluster:
     # -- disruptions ------------------------------------------------------------------------
 
     def protect(self, budget: Budget) -> None:
-        """Hold evictions to this budget as well."""
+        """Add a disruption budget."""
         with self._state.lock:
             self.budgets.add(budget)
 
     def evict(self, pod_id: str, reason: str) -> bool:
-        """Whether the eviction API admits it."""
+        """Request an eviction, and return whether the eviction API allows it."""
         with self._state.lock:
             row = self._row(self._state.pod_row(pod_id), "pod", pod_id)
             return bool(self.evictor.evict(np.array([row], dtype=np.int64), reason, self._clock.now())[0])
 
     def drain(self, node_id: str, reason: str) -> None:
-        """Cordon and empty a node, as budgets allow."""
+        """Cordon a node and evict its pods as the budgets allow."""
         with self._state.lock:
             row = self._row(self._state.node_row(node_id), "node", node_id)
             self.evictor.drain(row, reason, self._clock.now())
 
     def uncordon(self, node_id: str) -> None:
-        """Let pods come to it again."""
+        """Make a node schedulable again."""
         with self._state.lock:
             row = self._row(self._state.node_row(node_id), "node", node_id)
             self.evictor.uncordon(row, self._clock.now())

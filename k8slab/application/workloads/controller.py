@@ -1,4 +1,4 @@
-"""Workloads kept at a number of pods: deployments, stateful sets, jobs, daemon sets. Lost pods are made anew."""
+"""The controller that maintains the pods of Deployments, StatefulSets, Jobs and DaemonSets."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _ENDS: Final = ("FINISHED", "POD_REMOVED", "LEAVING", "UNBOUND")
-# What makes a pod ready, or not: a stateful set's others wait for that.
+# Events that change a pod's readiness, which the later pods of a StatefulSet wait for.
 _READINESS: Final = ("BOUND", "RESTARTED", "READY")
 _NODES: Final = ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED")
-# A daemon set's pod that found no room on its node is tried again so often.
+# Retry interval for a DaemonSet pod that does not fit on its node.
 RETRY_NS: Final = 60 * SECOND_NS
-# A job's pod that failed is made anew after the first of these, after twice as long at each failure more until one
-# succeeds, and after the second at the latest (DefaultJobPodFailureBackOff, MaxJobPodFailureBackOff).
+# Initial and maximum delay before a failed Job pod is replaced. The delay doubles with each failure until a pod
+# succeeds (DefaultJobPodFailureBackOff, MaxJobPodFailureBackOff).
 PAUSES_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
-# Of what befalls nodes, the daemon set controller lets its pods tolerate this on top (AddOrUpdateDaemonPodTolerations).
+# Node taints that every DaemonSet pod tolerates (AddOrUpdateDaemonPodTolerations).
 _BORNE: Final = (
     *(("not-ready", "NoExecute"), ("unreachable", "NoExecute"), ("unschedulable", "NoSchedule")),
     *((f"{what}-pressure", "NoSchedule") for what in ("disk", "memory", "pid")),
@@ -49,13 +49,14 @@ _BORNE_BY_DAEMONS: Final = tuple(
 
 @dataclass(frozen=True, eq=False)
 class WorkloadSpec:
-    """A workload, and what its pods are like.
+    """A workload and its pod template.
 
-    request  : int64[R]
-    replicas : of a deployment or stateful set; a job's parallelism; a daemon set has as many as there are nodes
-    parallel : a stateful set's pods don't wait for one another
-    completions, backoff_limit : of a job: how many must succeed, and how many may fail or be told to go
-    start_ns : it has no pods before
+    request       : int64[R]
+    replicas      : replicas of a Deployment or StatefulSet, or parallelism of a Job. Unused for a DaemonSet
+    completions   : number of a Job's pods that must succeed
+    backoff_limit : number of a Job's pods that may fail or be terminated
+    start_ns      : no pods are created before this time
+    parallel      : a StatefulSet's pods do not wait for each other
     """
 
     name: str
@@ -74,24 +75,23 @@ class WorkloadSpec:
     parallel: bool = False
 
     def covers(self, taints: Taints) -> bool:
-        """Whether a daemon set has a pod on a node with these taints."""
+        """Return whether a DaemonSet runs a pod on a node with these taints."""
         borne = (*self.tolerations, *_BORNE_BY_DAEMONS)
         return all(any(one.tolerates(taint) for one in borne) for taint in taints if taint.hard)
 
 
 class WorkloadController:
-    """Makes and removes pods until every workload has as many as it should.
+    """Creates and deletes pods until every workload has its desired count. Implements ScalePort.
 
-    born : called with the rows of new pods and their workload's number, before they can be placed; a simulation
-           gives them their lifetimes here
+    `on_create` is called with the rows of new pods and their workload's index before they can be placed. A simulation
+    uses it to assign lifetimes.
 
-    A pod counts while it is there, hasn't ended and isn't leaving. Which go when there are
-    too many is kube-controller-manager's order: first those without a node, then those not
-    ready, those on a node with more of their kind, those ready for a shorter time, the
-    restarted, the younger. They are gone at once. Implements ScalePort.
+    A pod is active while it exists, has not finished and is not terminating. Scale-down deletes pods immediately, in
+    kube-controller-manager's order: unbound pods first, then unready pods, pods on nodes with more replicas, pods that
+    have been ready for less time, pods with more restarts, and younger pods.
     """
 
-    # Asked before pods are made, where there is one.
+    # Admission control for new pods, if enabled.
     gate: Admission | None = None
     name = "workloads"
     rank: int = Rank.WORKLOADS
@@ -122,14 +122,14 @@ class WorkloadController:
         self._gone: list[Ints] = []
         self._daemons: list[int] = []
         self._retry_ns: int | None = None
-        # Of stateful sets: the number of each pod by row.
+        # Per StatefulSet: the ordinal of each pod row.
         self._numbered: dict[int, dict[int, int]] = {}
-        # Of jobs: how many pods have failed since one succeeded, and when the last did.
+        # Per Job: the number of failures since the last success, and the time of the latest failure.
         self._setbacks: dict[int, tuple[int, int]] = {}
-        # When to look at a workload again.
+        # The time at which to reconcile each workload again.
         self._again: dict[int, int] = {}
         self._refused: dict[int, str] = {}
-        # What pods are made with where somebody sizes them; the workload's own description stays in its spec.
+        # Requests set by a vertical autoscaler. The spec keeps the original requests.
         self._sized: dict[int, Ints] = {}
         self._seen = state.version
         # The state's version at its last compaction, and the number of pods per workload dropped so far.
@@ -138,12 +138,12 @@ class WorkloadController:
         for spec in specs:
             self.add(spec)
 
-    # -- what others ask and say -----------------------------------------------------
+    # -- queries and updates ---------------------------------------------------------
 
     def add(self, spec: WorkloadSpec) -> int:
-        """One more workload; gives its number. InputError if one has its name."""
+        """Add a workload and return its index. Raises InputError if its name is taken."""
         if spec.name in self._numbers:
-            raise InputError(f"two workloads are named {spec.name!r}; wanted a name of its own for each")
+            raise InputError(f"two workloads are named {spec.name!r}; expected unique names")
         owner = len(self._specs)
         self._numbers[spec.name] = owner
         self._specs.append(spec)
@@ -160,57 +160,57 @@ class WorkloadController:
         return owner
 
     def owner(self, name: str) -> int:
-        """The number of the workload of this name; raises UnknownName if there is none."""
+        """Return the index of a workload. Raises UnknownName if there is none with this name."""
         if name not in self._numbers:
             raise UnknownName("workload", name, self._numbers)
         return self._numbers[name]
 
     def set_ready_after(self, owner: int, startup_ns: int) -> None:
-        """Pods that the workload makes from now on are ready so long after their containers' start."""
+        """Set the time from container start to readiness for the workload's future pods."""
         self._specs[owner] = replace(self._specs[owner], startup_ns=startup_ns)
 
     def spec(self, owner: int) -> WorkloadSpec:
-        """What a workload is."""
+        """Return the spec of a workload."""
         return self._specs[owner]
 
     def request(self, owner: int) -> Ints:
-        """int64[R]: what the workload's next pods request."""
+        """Return int64[R]: the requests of the workload's future pods."""
         return self._sized.get(owner, self._specs[owner].request)
 
     def set_request(self, owner: int, request: Ints) -> None:
-        """Pods that the workload makes from now on request this, whatever its spec says; int64[R]."""
+        """Override the requests, int64[R], of the workload's future pods."""
         self._sized[owner] = request
         self._specs[owner] = self._naming(self._specs[owner], request)
         if owner in self._refused:
             self._dirty.add(owner)
 
     def _naming(self, spec: WorkloadSpec, request: Ints) -> WorkloadSpec:
-        """The workload, whose pods now say that they request these resources."""
+        """Return the spec with the nonzero resources of `request` marked as explicitly requested."""
         named = [self._state.schema.names[r] for r in np.flatnonzero(request)]
         return replace(spec, spec=spec.spec.naming(named))
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The workloads' names, by number."""
+        """The workload names, by index."""
         return tuple(self._numbers)
 
     def replicas(self, owner: int) -> int:
-        """How many pods the workload should have."""
+        """Return the desired replica count of a workload."""
         return self._replicas[owner]
 
     def all_replicas(self) -> Ints:
-        """int64[workloads]: the same of each."""
+        """Return int64[workloads]: the desired replica count of each workload."""
         return np.array(self._replicas, dtype=np.int64)
 
     def pods(self, owner: int) -> Ints:
-        """int64[]: rows of the pods that the workload has now, in the order they were added."""
+        """Return int64[n]: the rows of a workload's current pods, in creation order."""
         return np.array(self._pods[owner], dtype=np.int64)
 
     def members(self) -> tuple[Ints, Codes32]:
-        """int64[] and int32[]: the pods that all workloads have now, ascending, and the workload of each."""
+        """Return the rows of all workloads' current pods, ascending int64[n], and their owners, int32[n]."""
         rows, owners = self._members
         if self._gone:
-            # By what is there: with hundreds of workloads, going through all lists would cost a millisecond a change.
+            # Update incrementally. With hundreds of workloads, a rebuild would cost a millisecond per change.
             kept = np.ones(len(rows), dtype=np.bool_)
             kept[rows.searchsorted(np.concatenate(self._gone))] = False
             rows, owners = rows[kept], owners[kept]
@@ -219,9 +219,9 @@ class WorkloadController:
         return self._members
 
     def scale(self, owner: int, replicas: int) -> None:
-        """Ask for another number of pods."""
+        """Set the desired replica count of a workload."""
         if replicas < 0:
-            raise InputError(f"workload {self._specs[owner].name!r}: {replicas} replicas; wanted 0 or more")
+            raise InputError(f"workload {self._specs[owner].name!r}: {replicas} replicas; expected 0 or more")
         if replicas > REPLICAS.maximum:  # Autoscalers call this often; the message is built only if needed.
             REPLICAS.check(replicas, f"workload {self._specs[owner].name!r}")
         if self._replicas[owner] != replicas:
@@ -229,11 +229,11 @@ class WorkloadController:
             self._dirty.add(owner)
 
     def passed_over(self) -> None:
-        """What the state tells up to now concerns no workload."""
+        """Mark the journal as read. The caller guarantees that the unread entries affect no workload."""
         self._seen = self._state.version
 
     def adopt(self) -> None:
-        """Go on for another controller: which pods there are and were is read off the state."""
+        """Rebuild the pod lists and counters from the state, to take over from another controller."""
         state = self._state
         owner_of = state.pod_owner
         rows = np.flatnonzero(state.pod_alive & (owner_of >= 0))
@@ -262,7 +262,7 @@ class WorkloadController:
         self._members = rows.renumber(self._members[0]), self._members[1]
         self._dropped.update(state.pod_owner[~state.pod_alive].tolist())
 
-    # -- the loop ------------------------------------------------------------------------
+    # -- controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._dirty or self._state.version != self._seen:
@@ -308,7 +308,7 @@ class WorkloadController:
                 self._dirty.update(self._numbered.keys() & set(owner_of[change.pod_rows].tolist()))
 
     def _count_ends(self, change: Change, owners: Codes32) -> None:
-        """Count the pods that succeeded and those that failed; who is told to go has failed, however it ends."""
+        """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""
         mine = owners >= 0
         if change.verb == "FINISHED":
             mine &= self._state.pod_leaving[change.pod_rows] == 0
@@ -325,7 +325,7 @@ class WorkloadController:
                 self._setbacks[owner] = setbacks + 1, self._ceased_ns(row, change)
 
     def _ceased_ns(self, row: int, change: Change) -> int:
-        """When a pod that failed did: one that is told to go did when it was last ready, if it isn't now."""
+        """Return the time at which a pod failed. For an unready terminating pod, that is when it became unready."""
         if change.verb == "FINISHED" or self._state.pod_ready_ns[row] <= change.time_ns:
             return change.time_ns
         return min(int(self._state.pod_unready_ns[row]), change.time_ns)
@@ -349,7 +349,7 @@ class WorkloadController:
             self._remove(owner, self._least_wanted(active, now_ns)[: len(active) - wanted])
 
     def _active(self, owner: int) -> Ints:
-        """The pods that count; those that ended or went are forgotten, those that are leaving are kept in mind."""
+        """Return the active pods, and stop tracking finished and deleted pods. Terminating pods stay tracked."""
         state = self._state
         rows = self.pods(owner)
         phase = state.pod_phase[rows]
@@ -366,18 +366,18 @@ class WorkloadController:
         return min(self._replicas[owner], spec.completions - self._succeeded[owner])
 
     def _resumes_ns(self, owner: int) -> int:
-        """When a job may make pods again after the last that failed."""
+        """Return the time at which a Job's failure backoff ends."""
         setbacks, last_ns = self._setbacks.get(owner, (0, 0))
         first_ns, most_ns = PAUSES_NS
         return last_ns + min(first_ns * 2 ** (setbacks - 1), most_ns) if setbacks else 0
 
     def _least_wanted(self, rows: Ints, now_ns: int) -> Ints:
-        """int64[]: the pods, those that should go first first (kube-controller-manager's ActivePodsWithRanks)."""
+        """Return the pod rows in deletion order (kube-controller-manager's ActivePodsWithRanks)."""
         state = self._state
         columns = (state.pod_node, state.pod_phase, state.pod_ready_ns, state.pod_restarts)
         nodes, phases, ready_ns, restarts = (column[rows].tolist() for column in columns)
         together = Counter(nodes)
-        # Lists, as a workload has dozens of pods rather than thousands.
+        # Plain lists suffice, because a workload has dozens of pods rather than thousands.
         keys = [
             (node >= 0, phase != _PENDING, at <= now_ns, -together[node], -at if at <= now_ns else 0, -count, -row)
             for node, phase, at, count, row in zip(nodes, phases, ready_ns, restarts, rows.tolist(), strict=True)
@@ -385,12 +385,12 @@ class WorkloadController:
         return -np.array([key[-1] for key in sorted(keys)], dtype=np.int64)
 
     def try_again(self) -> None:
-        """There is room in a quota again: whoever was refused pods asks anew."""
+        """Reconcile the workloads whose pods were rejected, because quota has become available."""
         self._dirty.update(self._refused)
         self._refused.clear()
 
     def _admitted(self, owner: int, count: int, now_ns: int) -> int:
-        """How many of so many pods may be made."""
+        """Return how many of `count` new pods admission allows."""
         if self.gate is None:
             return count
         spec = self._specs[owner]
@@ -403,7 +403,7 @@ class WorkloadController:
         return verdict.admitted
 
     def _ask(self, gate: Admission, owner: int, count: int) -> Verdict:
-        """What comes of so many pods that ask to enter; defaults of their namespace are the workload's from now on."""
+        """Request admission of `count` pods, and store any namespace defaults in the workload's spec."""
         spec = self._specs[owner]
         verdict = gate.ask(spec.namespace, self.request(owner), spec.priority, count, spec.spec.limits)
         if owner not in self._sized and (verdict.request != spec.request).any():
@@ -411,7 +411,7 @@ class WorkloadController:
         return verdict
 
     def _make(self, owner: int, count: int, numbers: Sequence[int] | None = None) -> Ints:
-        """So many pods more. numbers : in their names, by default those that nobody had"""
+        """Create `count` pods. `numbers` gives their name suffixes; the default is the next unused ones."""
         spec, request = self._specs[owner], self.request(owner)
         first = self._made[owner]
         self._made[owner] += count
@@ -441,10 +441,10 @@ class WorkloadController:
         self._pods[owner] = [row for row in self._pods[owner] if row not in gone]
         self._gone.append(rows)
 
-    # -- stateful sets ----------------------------------------------------------------------
+    # -- StatefulSets -----------------------------------------------------------------------
 
     def _go_on(self, owner: int, now_ns: int) -> None:
-        """Make and remove what is next, until somebody has to be waited for."""
+        """Create and delete the pods of a StatefulSet until it must wait for a pod."""
         state, spec, numbered = self._state, self._specs[owner], self._numbered[owner]
         while True:
             self._active(owner)
@@ -465,15 +465,15 @@ class WorkloadController:
         if step.again_ns != NEVER:
             self._again[owner] = step.again_ns
 
-    # -- daemon sets ------------------------------------------------------------------------
+    # -- DaemonSets -------------------------------------------------------------------------
 
     def _cover(self, owner: int, active: Ints, now_ns: int) -> None:
-        """A pod on every node that has none, whose taints it tolerates, and that has room for it."""
+        """Run one pod on every node whose taints the DaemonSet tolerates and that has enough free capacity."""
         state, spec = self._state, self._specs[owner]
-        # With its defaults, as it is bound right after it was admitted.
+        # Include namespace defaults, because the pod is bound immediately after admission.
         request = self.request(owner) if self.gate is None else self._ask(self.gate, owner, 0).request
         covered = np.zeros(state.node_count, dtype=np.bool_)
-        # One that is leaving still covers its node: another is made once it is gone.
+        # A terminating pod still covers its node. It is replaced once it is gone.
         on = state.pod_node[self.pods(owner)]
         covered[on[on >= 0]] = True
         bare = np.flatnonzero(state.node_alive & ~covered)
@@ -491,7 +491,7 @@ class WorkloadController:
             self._retry_ns = now_ns + RETRY_NS
 
     def _free(self, node_rows: Ints, priority: int) -> Ints:
-        """int64[R, n]: what these nodes have left, but for what pods no less important than this were promised."""
+        """Return int64[R, n]: free capacity, excluding the requests of nominated pods of equal or higher priority."""
         state = self._state
         free = state.allocatable[:, node_rows] - state.requested[:, node_rows]
         nominated = state.node_columns().nominated

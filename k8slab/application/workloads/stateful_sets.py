@@ -1,6 +1,6 @@
-"""StatefulSets: which of a set's numbered pods are made or removed next. Pure.
+"""Decide which pods of a StatefulSet to create or delete next. Pure functions.
 
-After kube-controller-manager's stateful_set_control.go.
+Follows kube-controller-manager's stateful_set_control.go.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ from k8slab.domain.columns import NEVER
 
 
 class Member(NamedTuple):
-    """A pod of a set. leaving : told to go, and not gone yet; ready_ns : from when it is ready, NEVER if that isn't
-    known"""
+    """A pod of a StatefulSet. `ready_ns` is the time at which it becomes ready, or NEVER if unknown."""
 
     row: int
     ready_ns: int
@@ -21,8 +20,12 @@ class Member(NamedTuple):
 
 
 class Step(NamedTuple):
-    """What to do now: the numbers to make pods of, the rows to remove, and when to look again; NEVER for not before
-    anything changes."""
+    """The next actions for a StatefulSet.
+
+    make     : ordinals of the pods to create
+    remove   : rows of the pods to delete
+    again_ns : when to reconcile again, or NEVER to wait for a change
+    """
 
     make: tuple[int, ...] = ()
     remove: tuple[int, ...] = ()
@@ -30,11 +33,11 @@ class Step(NamedTuple):
 
 
 def next_step(members: Mapping[int, Member], replicas: int, now_ns: int, *, parallel: bool = False) -> Step:
-    """What comes next for a set with these pods, by number, that is to have numbers 0 to replicas - 1.
+    """Return the next actions for a set whose pods, keyed by ordinal, should be 0 to replicas - 1.
 
-    In order: a number's pod is made once all before it are ready, so one is replaced at a time; a name is
-    given again only when who had it is gone. When all are ready, those beyond go, the highest first.
-    parallel : podManagementPolicy Parallel: nobody waits for others
+    A pod is created once all lower ordinals are ready, so pods are replaced one at a time. A name is reused only after
+    its previous pod is gone. When all pods are ready, excess pods are deleted, highest ordinal first. With `parallel`
+    (podManagementPolicy Parallel), pods do not wait for each other.
 
     >>> one = Member(7, 0, False)
     >>> next_step({0: one}, 3, now_ns=5).make, next_step({0: one._replace(ready_ns=9)}, 3, now_ns=5)

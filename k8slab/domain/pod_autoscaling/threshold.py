@@ -1,4 +1,4 @@
-"""The threshold rule: one replica up or down by average utilization. Pure."""
+"""The threshold rule: add or remove one replica based on average utilization. Pure functions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirect
 
 
 def replicas_of(config: AutoScalingConfig, pods: Iterable[Pod]) -> list[Pod]:
-    """The pods of a deployment that run or will again: by namespace and name prefix, succeeded ones left out."""
+    """Return the pods of a deployment, matched by namespace and name prefix, except succeeded pods."""
     return [
         pod
         for pod in pods
@@ -21,23 +21,25 @@ def replicas_of(config: AutoScalingConfig, pods: Iterable[Pod]) -> list[Pod]:
 
 
 def utilization_percent(requests: Sequence[float], limits: Sequence[float]) -> float:
-    """100 * sum of requests / sum of limits; NaN where nothing is limited, which is above and below no target.
+    """Return 100 * sum(requests) / sum(limits), or NaN if there are no limits.
+
+    NaN is neither above nor below any target, so it never triggers scaling.
 
     >>> utilization_percent([0.5, 0.5], [1.0, 1.0])
     50.0
     """
     limit = math.fsum(limits)
-    # Rounded, so that three pods at 0.35 of their limits come to 35, not to 34.999999999999993.
+    # Round so that three pods at 0.35 of their limits give 35 instead of 34.999999999999993.
     return round(100 * math.fsum(requests) / limit, 9) if limit > 0 else math.nan
 
 
 def threshold_direction(config: AutoScalingConfig, replicas: Sequence[Pod], now_ns: int) -> ScalingDirection:
-    """Which way to go now: the original service's rule, which is no HPA.
+    """Return the scaling direction under the rule of the orchestration API, which is not an HPA.
 
-    Up if cpu *or* memory of the running pods is above its target, down if *both* are
-    below half of it; within min_replicas and max_replicas, where pods that wait or are
-    to be healed count too; and not before the direction's cooldown has passed since
-    the last step in either direction. No running pod, no step.
+    Scale up if the CPU *or* memory utilization of the running pods is above its target, and down if *both* are below
+    half of their targets. The replica count, which includes pending and failed pods, stays between min_replicas and
+    max_replicas. The direction's cooldown must have passed since the last step in either direction. There is no step if
+    no pod is running.
     """
     running = [pod for pod in replicas if pod.phase is PodPhase.RUNNING]
     cpu = utilization_percent([pod.cpu_request for pod in running], [pod.cpu_limit for pod in running])
@@ -49,7 +51,10 @@ def threshold_direction(config: AutoScalingConfig, replicas: Sequence[Pod], now_
 def threshold_step(
     config: AutoScalingConfig, cpu: float, memory: float, replicas: int, last_ns: int | None, now_ns: int
 ) -> ScalingDirection:
-    """The rule itself, on utilizations in per cent, NaN for none. last_ns : when the last step was taken"""
+    """Apply the threshold rule to utilizations in percent (NaN if unknown).
+
+    `last_ns` is the time of the last scaling step, or None if there has been none.
+    """
 
     def cooled(cooldown_s: float) -> bool:
         return last_ns is None or now_ns - last_ns >= cooldown_s * SECOND_NS
@@ -64,9 +69,9 @@ def threshold_step(
 
 
 def next_to_leave(replicas: Sequence[Pod]) -> Pod | None:
-    """The replica that scaling down takes: one that doesn't run before one that does, then the youngest.
+    """Return the replica to remove on scale-down: pods that are not running first, then the youngest.
 
-    Of pods of equal age the last in order goes.
+    Among pods of equal age, the last one in the sequence is chosen.
     """
     ranked = [(pod.phase is not PodPhase.RUNNING, to_ns(pod.created_at), place) for place, pod in enumerate(replicas)]
     return replicas[max(ranked)[2]] if ranked else None

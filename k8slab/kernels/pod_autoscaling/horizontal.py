@@ -1,4 +1,8 @@
-"""All HorizontalPodAutoscalers of a sync in one pass: k8slab.domain.pod_autoscaling.horizontal over columns."""
+"""Sync all HorizontalPodAutoscalers in one compiled pass over arrays.
+
+The results equal those of domain.pod_autoscaling.horizontal. One pass over the pods accumulates sums per metric. Each
+autoscaler is then decided from those sums and from its ring buffers of history. See horizontal_columns for the arrays.
+"""
 
 from __future__ import annotations
 
@@ -59,19 +63,19 @@ from k8slab.kernels.pod_autoscaling.pod_usage import share_loads, use_of_pods, w
 
 @borrowing_kernel
 def sync(now_ns, rules, metrics, pods, counts, memory, verdict):
-    """`count_pods` and then `decide_all`: handing the columns over once is half of the work for a few autoscalers."""
+    """Run `count_pods` and `decide_all` in one call. With few autoscalers, passing arguments is half of the cost."""
     count_pods(now_ns, pods.row.shape[0], rules, metrics, pods, counts)
     decide_all(now_ns, rules, metrics, counts, memory, verdict)
 
 
 @borrowing_kernel
 def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, memory, verdict):
-    """`sync`, where what pods use is read here as well, and only pods to which something happened are looked at.
+    """Like `sync`, but also compute usage, and read only the pods of targets without cached counts.
 
     rows, owners : int64[n], int32[n]  the pods of all workloads
-    pods         : row, owner, used and taken_ns have room for n, and are filled
+    pods         : row, owner, used and taken_ns are output buffers with capacity n
 
-    The NamedTuples come as plain tuples, whose type numba finds five times as fast.
+    The NamedTuples are passed as plain tuples, whose type Numba resolves five times faster.
     """
     rules, metrics, pods, sources = Rules(*rules), Metrics(*metrics), Pods(*pods), Sources(*sources)
     counts, memory, verdict = Counts(*counts), Memory(*memory), Verdict(*verdict)
@@ -99,7 +103,7 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
 
 @borrowing_kernel
 def keep(now_ns, metrics, sources, counts):
-    """Whose pods are as they were counted last, but for what they use. Fills `counts.kept`, and that."""
+    """Set `counts.cached` for targets whose previous counts are still valid, and update their usage sums."""
     for h in range(counts.kept.shape[0]):
         owner = sources.owner[h]
         each = sources.each[owner] if owner < sources.each.shape[0] else -1
@@ -114,9 +118,9 @@ def keep(now_ns, metrics, sources, counts):
 
 @inlined_kernel
 def decide_all(now_ns, rules, metrics, counts, memory, verdict):
-    """One pass of all autoscalers: domain.pod_autoscaling.horizontal.reconcile.decide for each. Fills `verdict`, writes `memory`.
+    """Decide every autoscaler as `reconcile.decide` does. Fills `verdict` and updates `memory`.
 
-    The arguments are NamedTuples of kernels.pod_autoscaling.horizontal_columns; `counts` is what `count_pods` filled.
+    The arguments are NamedTuples from horizontal_columns. `counts` is the output of `count_pods`.
     """
     for h in range(rules.least.shape[0]):
         spec = rules.spec[h]
@@ -144,7 +148,7 @@ def decide_all(now_ns, rules, metrics, counts, memory, verdict):
 
 @inlined_kernel
 def _explain(h, rules, metrics, verdict):
-    """The conditions' reasons, if the scale can be written."""
+    """Set the reasons of the status conditions, assuming that the scale write succeeds."""
     outcome, proposed, stabilized = verdict.outcome[h], verdict.proposed[h], verdict.stabilized[h]
     able, active, limited = GOT_SCALE, UNKNOWN_REASON, UNKNOWN_REASON
     if outcome == DISABLED:
@@ -165,7 +169,7 @@ def _explain(h, rules, metrics, verdict):
 
 @inlined_kernel
 def _by_metrics(h, now_ns, rules, metrics, counts, memory, verdict):
-    """The largest proposal, unless a metric that failed might have wanted more than what is now."""
+    """Use the largest proposal, but do not scale down while any metric is unavailable."""
     proposed = -1
     for m in range(metrics.first[h], metrics.first[h + 1]):
         if not metrics.failed[m]:
@@ -190,7 +194,7 @@ def _by_metrics(h, now_ns, rules, metrics, counts, memory, verdict):
 
 @inlined_kernel
 def count_pods(now_ns, count, rules, metrics, pods, counts):
-    """Sort so many of the targets' pods, and sum what they used and requested by metric: pod_groups. Fills `counts`."""
+    """Classify the first `count` pods as pod_groups does, and sum usage and requests into `counts`."""
     counts.alters[0] = False
     for h in range(counts.kept.shape[0]):
         if not counts.kept[h]:
@@ -238,7 +242,7 @@ def count_pods(now_ns, count, rules, metrics, pods, counts):
 
 @inlined_kernel
 def _count(i, p, m, gone, pending, ready, changed_ns, start_ns, now_ns, rules, metrics, pods, counts):
-    """One pod for one metric."""
+    """Add one pod to the sums of one metric."""
     sums, column, resource, factor = counts.sums[m], metrics.column[m], metrics.resource[m], metrics.factor[m]
     if column >= 0:
         request, taken_ns = pods.request[p, resource] * factor, pods.taken_ns[i]
@@ -270,7 +274,7 @@ def _count(i, p, m, gone, pending, ready, changed_ns, start_ns, now_ns, rules, m
 
 @inlined_kernel
 def _too_young(taken_ns, ready, changed_ns, start_ns, now_ns, periods_ns):
-    """pod_groups._too_young: whether a cpu sample may be of the pod's start-up."""
+    """Return whether a CPU sample may include the pod's startup, as pod_groups._is_initializing does."""
     if start_ns == MAX_INT64 or changed_ns == MAX_INT64:
         return True
     if start_ns + periods_ns[0] > now_ns:
@@ -283,7 +287,7 @@ def _too_young(taken_ns, ready, changed_ns, start_ns, now_ns, periods_ns):
 
 @inlined_kernel
 def _of_pods(h, m, rules, metrics, counts, verdict):
-    """What a metric of pods wants: proposals.utilization_proposal and average_proposal."""
+    """Compute the proposal for a per-pod metric, as `utilization_proposal` and `average_proposal` do."""
     sums, target, relative = counts.sums[m], metrics.target[m], metrics.kind[m] == UTILIZATION
     counted, used, asked = sums[COUNTED], sums[USED], sums[ASKED]
     unready, missing = sums[UNREADY], sums[MISSING]
@@ -313,17 +317,17 @@ def _of_pods(h, m, rules, metrics, counts, verdict):
 
 @borrowing_kernel
 def _of_value(h, m, rules, metrics, counts, verdict):
-    """What an Object or External metric wants: proposals.value_proposal and per_pod_proposal."""
+    """Compute the proposal for an Object or External metric, as `value_proposal` and `per_pod_proposal` do."""
     usage, target, spec, status = metrics.value[m], metrics.target[m], rules.spec[h], counts.status[h]
     ratio = usage / target
-    # No pod to multiply by is a failed metric, unless nothing is to change.
+    # Without matching pods the metric fails, unless the ratio is within tolerance.
     podless = metrics.kind[m] != SHARED_VALUE and spec > 0 and counts.matched[h] == 0
     if podless and not _holds(ratio, h, rules.tolerance):
         return
     verdict.usage[m] = usage
     if metrics.kind[m] == SHARED_VALUE:
         if status > 0:
-            # A sum that reached the ceiling tells nothing to share.
+            # A saturated sum has no meaningful per-pod average.
             whole = float(usage) >= float(MAX_INT64)
             verdict.usage[m] = MAX_INT64 if whole else np.int64(np.ceil(usage / status))
             ratio = usage / (float(target) * status)
@@ -356,16 +360,16 @@ def _replicas(wanted):
 
 @inlined_kernel
 def _stabilize(h, now_ns, rules, memory, verdict):
-    """recommendations.stabilize and stabilize_with_behavior."""
+    """Apply the stabilization windows, as `stabilize` and `stabilize_with_behavior` do."""
     proposed, spec = verdict.proposed[h], rules.spec[h]
     up, down = rules.window_ns[UP, h], rules.window_ns[DOWN, h]
-    # Without behavior one exactly as old as the window still counts.
+    # Without spec.behavior, the window includes its boundary.
     edge = 0 if rules.by_rules[h] else 1
     lowest = highest = proposed
     k = memory.at[h]
     for _ in range(memory.proposed.shape[1]):
         past, age = memory.proposed[h, k], now_ns - memory.proposed_ns[h, k]
-        # From the newest back: equal ones in a row being one, two or three are in the windows.
+        # Scan from newest to oldest. Equal recommendations are merged, so the windows typically hold two or three.
         if age > max(up, down):
             break
         k = k - 1 if k > 0 else memory.proposed.shape[1] - 1
@@ -373,7 +377,7 @@ def _stabilize(h, now_ns, rules, memory, verdict):
             lowest = min(lowest, past)
         if age < down + edge:
             highest = max(highest, past)
-        # Whatever is still remembered may come into its own, or cease to.
+        # A different recommendation can change a later decision when it leaves a window.
         if past != proposed:
             verdict.steady[h] = False
     if rules.by_rules[h]:
@@ -385,7 +389,7 @@ def _stabilize(h, now_ns, rules, memory, verdict):
 
 @inlined_kernel
 def _remember(h, proposed, now_ns, memory):
-    """Equal proposals in a row are one: only when it was made last matters to a window."""
+    """Record a recommendation. Consecutive equal values share a slot, because only the latest time matters."""
     k = memory.at[h]
     if memory.proposed[h, k] != proposed or memory.proposed_ns[h, k] < 0:
         k = (k + 1) % memory.proposed.shape[1]
@@ -394,7 +398,7 @@ def _remember(h, proposed, now_ns, memory):
 
 @inlined_kernel
 def _limit(h, now_ns, rules, memory, verdict):
-    """rates.clamp and limit_rate; then whether a step is due."""
+    """Apply bounds and rate limits, as `clamp` and `limit_rate` do. Clear `steady` if scaling is due."""
     wanted, spec = verdict.stabilized[h], rules.spec[h]
     least, most = rules.least[h], rules.most[h]
     if not rules.by_rules[h]:
@@ -421,7 +425,7 @@ def _limit(h, now_ns, rules, memory, verdict):
 
 @borrowing_kernel
 def _allowed(side, h, spec, now_ns, rules, memory):
-    """rates.scale_up_limit and scale_down_limit."""
+    """Return the policy limit in one direction, as `scale_up_limit` and `scale_down_limit` do."""
     begin, end = rules.first[side, h], rules.first[side, h + 1]
     if rules.select[side, h] == DISABLED_POLICY or begin == end:
         return spec
@@ -435,7 +439,7 @@ def _allowed(side, h, spec, now_ns, rules, memory):
         else:
             limit = np.int64(start * (1 - value / 100)) if percent else start - value
         smallest, largest = min(smallest, limit), max(largest, limit)
-    # The largest change is the largest number up, and the smallest down.
+    # The largest change is the highest count on scale-up and the lowest count on scale-down.
     return largest if (rules.select[side, h] == MAX) == (side == UP) else smallest
 
 

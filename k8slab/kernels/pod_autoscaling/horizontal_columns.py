@@ -1,4 +1,7 @@
-"""Columns that all HorizontalPodAutoscalers of a sync are decided on, without anything compiled."""
+"""Array inputs and outputs of one sync of all HorizontalPodAutoscalers. Importing this compiles nothing.
+
+Shapes: H autoscalers, M metrics, P pod rows in the state, R resources, C resources that metrics read.
+"""
 
 from __future__ import annotations
 
@@ -11,38 +14,39 @@ from k8slab.kernels.arrays import Floats, Ints, Mask
 
 Bytes = npt.NDArray[np.int8]
 
-# How a metric compares, of Metrics.kind.
+# Values of HpaMetrics.kind.
 UTILIZATION, AVERAGE, VALUE, SHARED_VALUE = 0, 1, 2, 3
-# What a pass came to, of Verdict.outcome.
+# Values of HpaVerdict.outcome.
 SCALED_BY_METRICS, BOUND, DISABLED, AMBIGUOUS, NO_METRICS = 0, 1, 2, 3, 4
-# Which limit it was, of Verdict.limit.
+# Values of HpaVerdict.limit.
 WITHIN, TOO_FEW, TOO_MANY, UP_LIMIT, DOWN_LIMIT = 0, 1, 2, 3, 4
-# Of Rules.select.
+# Values of HpaRules.select.
 MAX, MIN, DISABLED_POLICY = 0, 1, 2
-# The rows of Verdict.reasons, and the codes in each: why of AbleToScale, ScalingActive and ScalingLimited.
+# Rows of HpaVerdict.reasons (AbleToScale, ScalingActive, ScalingLimited), then the reason codes of each row.
 ABLE, ACTIVE, LIMITED = 0, 1, 2
 GOT_SCALE, READY, DOWN_HELD, UP_HELD, RESCALED, WRITE_FAILED = 0, 1, 2, 3, 4, 5
 UNKNOWN_REASON, VALID, SWITCHED_OFF, SHARED_SELECTOR, FIRST_FAILURE = 0, 1, 2, 3, 4
 LIMIT_REASON = 1
 UP, DOWN = 0, 1
-# The columns of Counts.sums.
+# Columns of HpaCounts.sums.
 COUNTED, UNREADY, MISSING, USED, ASKED, ASKED_UNREADY, ASKED_MISSING, FILLED_MISSING = 0, 1, 2, 3, 4, 5, 6, 7
 MAX_INT32 = 2**31 - 1
 MAX_INT64 = 2**63 - 1
 
 
 class Pods(NamedTuple):
-    """The pods of workloads, of which those of the targets are looked at: n pods, of the P of a state.
+    """The n pods that belong to workloads. Only the pods of scale targets are evaluated.
 
-    row, owner : int64[n], int32[n]  in any order
-    target   : int64[owners]  the autoscaler of each workload, -1 for none
-    pending, running, failed : codes of `phase`
-    phase, leaving : int8[P], alive : bool[P]
-    ready_ns, unready_ns, started_ns : int64[P]  as k8slab.state has them
-    request  : int64[P, R]    in the resources' units; 0 is none
-    used     : int64[C, n]    of the resources that are looked at, in their units
-    taken_ns : int64[n]       when a pod was looked at; NEVER where there is no sample
-    own, own_request, own_taken_ns : int64[Q, n]  other quantities, in milli
+    row, owner : int64[n], int32[n]  state row and workload, in any order
+    target     : int64[owners]  autoscaler of each workload, -1 for none
+    pending, running, failed : codes used in `phase`
+    phase, leaving : int8[P]  phase, and nonzero if the pod is terminating
+    alive      : bool[P]
+    ready_ns, unready_ns, started_ns : int64[P]  as in k8slab.state
+    request    : int64[P, R]  in each resource's unit; 0 means no request
+    used       : int64[C, n]  usage, in each resource's unit
+    taken_ns   : int64[n]     sample time, NEVER if there is no sample
+    custom, custom_request, custom_taken_ns : int64[Q, n]  the same for container and Pods metrics, in milli-units
     """
 
     row: Ints
@@ -66,17 +70,19 @@ class Pods(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """What there is of each metric's and each target's pods.
+    """Pod counts and sums per metric and per scale target.
 
-    sums   : int64[M, 8]  COUNTED, UNREADY, MISSING pods; USED and ASKED by the counted, ASKED by the unready and
-             by the missing, and what the missing are taken to use on the way down; COUNTED is -1 where a request lacks
-    status, serving : int64[H]  pods that the target has, and that run and are ready
-    ready  : int64[H]
-    matched : int64[H]  pods that the target's selector matches, those on their way out or failed too
-    alters : bool[1]  whether time alone will change what pods count as
-    settled_ns : int64[H] from when on, while no pod changes, all count alike: they are ready, were looked at since and
-             aren't young; MAX_INT64 where that isn't so
-    kept   : bool[H]  this is still what was counted then, but for what is used: nobody looks at the pods
+    sums       : int64[M, 8]  numbers of COUNTED, UNREADY and MISSING pods; usage and requests of the counted pods;
+                 requests of the unready pods and of the missing pods; assumed usage of the missing pods on
+                 scale-down. COUNTED is -1 if a pod has no request
+    status     : int64[H]  status.replicas of the target
+    serving    : int64[H]  pods that are running and ready
+    ready      : int64[H]  pods that are ready
+    matched    : int64[H]  pods that the selector matches, including terminating and failed pods
+    time_dependent : bool[1]  whether the passage of time alone will reclassify a pod
+    settled_ns : int64[H]  time from which all pods count equally until one changes: they are ready, sampled since
+                 then and past CPU initialization. MAX_INT64 if that does not hold
+    cached     : bool[H]   the previous counts are still valid except for usage, so the pods are not read
     """
 
     sums: Ints
@@ -90,19 +96,19 @@ class Counts(NamedTuple):
 
 
 class Sources(NamedTuple):
-    """What the pods' use of resources is known by, without a look at each: see kernels.pod_autoscaling.pod_usage.
+    """Inputs from which pod usage is computed. See kernels.pod_autoscaling.pod_usage.
 
-    owner   : int64[H]        the workload of each autoscaler
-    resource : int64[C]       those that are looked at, by their column of Pods.request
-    cpu     : int             which of them is a load's, -1 for none
-    curve, load_of : as share_loads has them
-    each    : int64[owners]   filled: what each ready pod of a workload has of its load
-    described : int64[owners, R]  what workloads describe that their pods request
-    share   : int64[S, R]     millionths of that, or of its request, that a pod uses
-    node    : int32[P]
-    runs_ns : int64[P]
-    down    : bool[d]         nodes that don't answer
-    interval_ns : int         so often all pods are looked at
+    owner     : int64[H]  workload of each autoscaler
+    resource  : int64[C]  resources to read, as columns of Pods.request
+    cpu       : int       index of CPU in `resource`, -1 if absent
+    curve, load_of : see `share_loads`
+    pod_load  : int64[owners]     output: load per ready pod of each workload
+    declared  : int64[owners, R]  requests in each workload's pod template
+    share     : int64[S, R]       usage in millionths of the declared request, or of the pod's own request
+    node      : int32[P]
+    runs_ns   : int64[P]
+    down      : bool[d]  unreachable nodes
+    interval_ns : int    scrape interval
     """
 
     owner: Ints
@@ -120,18 +126,18 @@ class Sources(NamedTuple):
 
 
 class Metrics(NamedTuple):
-    """The M metrics of all autoscalers, those of one together.
+    """The M metrics of all autoscalers, grouped by autoscaler.
 
-    first    : int64[H + 1]
+    first    : int64[H + 1]  offset of each autoscaler's metrics
     kind     : int8[M]   UTILIZATION, AVERAGE, VALUE or SHARED_VALUE
-    target   : int64[M]  per cent or milli
-    column   : int64[M]  row of Pods.used, -1 for one of Pods.own's
-    resource : int64[M]  column of Pods.request, or row of Pods.own
-    factor   : int64[M]  from the resource's unit to milli
-    is_cpu   : bool[M]   whether young pods' samples are doubted
-    value    : int64[M]  what the last two kinds read, in milli
-    failed   : bool[M]   it couldn't be read
-    failure  : int8[M]   the code for ACTIVE where it can't be evaluated
+    target   : int64[M]  percent or milli-units
+    column   : int64[M]  row of Pods.used, or -1 if the metric is in Pods.custom
+    resource : int64[M]  column of Pods.request, or row of Pods.custom
+    factor   : int64[M]  converts the resource's unit to milli-units
+    is_cpu   : bool[M]   whether samples from pod startup are discarded
+    value    : int64[M]  reading of a VALUE or SHARED_VALUE metric, in milli-units
+    failed   : bool[M]   the metric could not be read
+    failure  : int8[M]   ScalingActive reason code if the metric cannot be evaluated
     """
 
     first: Ints
@@ -147,19 +153,19 @@ class Metrics(NamedTuple):
 
 
 class Rules(NamedTuple):
-    """The H autoscalers.
+    """The configuration of the H autoscalers. An axis of length 2 is indexed by UP and DOWN.
 
-    least, most : int64[H]
-    spec     : int64[H]  what the target should have
-    ambiguous  : bool[H]     another autoscaler has the same target
-    by_rules   : bool[H]     with behavior
-    tolerance  : float64[2, H]  UP, DOWN
-    window_ns  : int64[2, H]    UP, DOWN; without behavior DOWN is the flag's
-    select     : int8[2, H]
-    first      : int64[2, H + 1]  policies of a side: rows first[d, h] : first[d, h + 1]
-    policies   : int64[., 3]      1 for Percent and 0 for Pods, value, period in ns
-    factor, minimum : without behavior a step goes to at most max(factor * spec, minimum)
-    periods_ns : int64[3]  cpu initialization, initial readiness delay, and how long a sample's window is
+    min_replicas, max_replicas : int64[H]
+    spec       : int64[H]  spec.replicas of the target
+    ambiguous  : bool[H]   another autoscaler has the same target
+    has_behavior : bool[H]  spec.behavior is set
+    tolerance  : float64[2, H]
+    window_ns  : int64[2, H]      stabilization windows; without spec.behavior, DOWN comes from the controller flag
+    select     : int8[2, H]       selectPolicy
+    first      : int64[2, H + 1]  the policies of direction d are rows first[d, h] : first[d, h + 1]
+    policies   : int64[., 3]      type (1 for Percent, 0 for Pods), value, period in ns
+    factor, minimum : without spec.behavior, one step scales up to at most max(factor * spec, minimum)
+    periods_ns : int64[3]  CPU initialization period, initial readiness delay, sample window
     """
 
     least: Ints
@@ -178,15 +184,15 @@ class Rules(NamedTuple):
 
 
 class Memory(NamedTuple):
-    """What is remembered of each autoscaler: proposals, equal ones in a row as one, and steps taken.
+    """Recommendation and scale event history. Consecutive equal recommendations share one slot.
 
-    seen       : bool[H]     whether there ever was a pass
-    proposed   : int64[H, K] a ring; K is above the passes that the longest window holds
-    proposed_ns : int64[H, K]  when it was proposed last; far in the past for a free place
-    at         : int64[H]    the place written last
-    steps      : int64[2, H, E]  rings of changes, always positive; UP, DOWN
-    steps_ns   : int64[2, H, E]
-    steps_at   : int64[2, H]
+    seen        : bool[H]      whether the autoscaler has been synced
+    proposed    : int64[H, K]  ring buffer; K exceeds the number of syncs in the longest window
+    proposed_ns : int64[H, K]  last time of each recommendation; far in the past for a free slot
+    at          : int64[H]     slot written last
+    steps       : int64[2, H, E]  ring buffers of replica changes, always positive, for UP and DOWN
+    steps_ns    : int64[2, H, E]  time of each change
+    steps_at    : int64[2, H]     slot written last
     """
 
     seen: Mask
@@ -199,16 +205,17 @@ class Memory(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """What a pass decided.
+    """The result of one sync.
 
-    wanted, usage, utilization : int64[M]  of each metric; wanted -1 and the others 0 where it couldn't be
-                  evaluated, utilization -1 for one that isn't relative to requests
-    proposed, stabilized, desired : int64[H]
+    proposal    : int64[M]  replicas proposed for each metric, -1 if it could not be evaluated
+    usage       : int64[M]  observed value in milli-units, 0 if the metric could not be evaluated
+    utilization : int64[M]  percent, -1 if unavailable or not relative to requests
+    proposed, stabilized, desired : int64[H]  largest proposal, then after stabilization, then after limiting
     outcome     : int8[H]
     limit       : int8[H]
-    failing     : int64[H]  the first metric that couldn't be evaluated, -1 for none
-    reasons     : int8[3, H]  of ABLE, ACTIVE, LIMITED: why; LIMITED has LIMIT_REASON + limit, 0 for unknown
-    steady      : bool[H]   with the same pods and samples, later passes will decide the same
+    failing     : int64[H]    first metric that could not be evaluated, -1 for none
+    reasons     : int8[3, H]  reason codes for ABLE, ACTIVE and LIMITED; LIMITED is LIMIT_REASON + limit, or 0 if unset
+    steady      : bool[H]     later syncs give the same result if pods and samples do not change
     """
 
     wanted: Ints

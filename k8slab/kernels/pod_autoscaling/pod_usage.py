@@ -1,4 +1,4 @@
-"""What simulated pods use at an instant, and how many of each workload are ready."""
+"""Kernels for the resource usage of simulated pods and for their metric sample times."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PPM = 1_000_000
 
 @borrowing_kernel
 def _by_share(p, owner, resource, request, described, share):
-    # In two parts: a request in bytes times a share in millionths is beyond int64.
+    # Multiply in two parts, because bytes times millionths can overflow int64.
     part = share[p, resource] if p < share.shape[0] else PPM
     described_here = 0 <= owner < described.shape[0]
     asked = described[owner, resource] if described_here else request[p, resource]
@@ -20,23 +20,23 @@ def _by_share(p, owner, resource, request, described, share):
 
 @borrowing_kernel
 def full_use(rows, resource, request, described, share, owner, used):
-    """As `use_of_pods` while all containers run and no load is shared. owner : int32[P]"""
+    """Compute `pod_usage` assuming that all containers run and no load is shared. `owner` is int32[P]."""
     for i in range(rows.shape[0]):
         used[i] = _by_share(rows[i], owner[rows[i]], resource, request, described, share)
 
 
 @borrowing_kernel
 def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns, ready_ns, now_ns, used):
-    """What these pods use of one resource. Fills `used`.
+    """Compute the usage of one resource by the given pods.
 
     rows     : int64[n]
-    request  : int64[P, R]       in the resources' units
-    described : int64[owners, R] what a workload describes that its pods request, whatever they were given since
-    share    : int64[S, R]       millionths of that, or of its request, that a pod uses; all of it beyond S
-    owner    : int32[n]       a pod's workload, -1 for none
-    each     : int64[owners]  what a ready pod of the workload uses instead, -1 for nothing of the kind
+    request  : int64[P, R]       in each resource's unit
+    declared : int64[owners, R]  requests in each workload's pod template, regardless of later resizing
+    share    : int64[S, R]       usage in millionths of the declared (or own) request; rows beyond S use all of it
+    owner    : int32[n]          workload of each pod, -1 for none
+    pod_load : int64[owners]     usage per ready pod if the workload has a load, otherwise -1
     runs_ns, ready_ns : int64[P]
-    used     : int64[n, or more]  0 where no container runs, or a load goes to others
+    used     : int64[>= n]       output; 0 if no container runs, or if an unready pod's workload has a load
     """
     for i in range(rows.shape[0]):
         p = rows[i]
@@ -51,13 +51,13 @@ def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns,
 
 @borrowing_kernel
 def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, each):
-    """What each ready pod of a workload has of its load now. Fills `each`; -1 for a workload without one.
+    """Divide each workload's current load equally among its ready pods.
 
-    curve   : float64[4, L]   a load's mean in milli-CPU, its swing, and when it peaks and how often, in ns
-    load_of : int64[owners]   a workload's load, -1 for none
-    rows, owners : int64[n], int32[n]  pods of workloads
-    ready_ns: int64[P]
-    each    : int64[owners]   milli-CPU
+    curve    : float64[4, L]  mean in mCPU, relative amplitude, peak time in ns and period in ns of each load
+    load_of  : int64[owners]  load of each workload, -1 for none
+    rows, owners : int64[n], int32[n]  pods that belong to workloads
+    ready_ns : int64[P]
+    pod_load : int64[owners]  output in mCPU; -1 for a workload without a load
     """
     for owner in range(each.shape[0]):
         each[owner] = -1 if load_of[owner] < 0 else 0
@@ -74,13 +74,13 @@ def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, each):
 
 @borrowing_kernel
 def when_sampled(rows, node, runs_ns, down, at_ns, interval_ns, taken_ns):
-    """When a metrics server that looks at `at_ns` looked at each pod: then, or never. Fills `taken_ns`.
+    """Compute each pod's sample time for a scrape at `at_ns`: `at_ns`, or NEVER if it has no sample.
 
-    rows    : int64[n]
-    node    : int32[P]
-    runs_ns : int64[P]   a container must have run for a whole interval
-    down    : bool[d]    nodes that don't answer; those beyond d do
-    taken_ns: int64[n, or more]
+    rows     : int64[n]
+    node     : int32[P]
+    runs_ns  : int64[P]     container start time; a sample requires one full interval of running
+    down     : bool[d]      unreachable nodes; rows beyond d are reachable
+    taken_ns : int64[>= n]  output
     """
     for i in range(rows.shape[0]):
         p = rows[i]

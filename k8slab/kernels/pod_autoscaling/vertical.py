@@ -1,7 +1,7 @@
-"""Decaying histograms of many workloads at once: domain.pod_autoscaling.vertical.histogram over columns, bit for bit.
+"""Decaying histograms for many workloads, bit-identical to domain.pod_autoscaling.vertical.histogram.
 
-W workloads, B exponential buckets: bucket n starts at first * (ratio^n - 1) / (ratio - 1). A sample's
-weight doubles with each half-life that it is younger.
+There are W workloads and B exponential buckets. Bucket n starts at first * (ratio^n - 1) / (ratio - 1). A sample's
+weight halves with each half-life of age.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import numpy as np
 from k8slab.kernels._numba.jit import kernel
 
 NO_TIME = np.int64(2**63 - 1)
-# A weight is 2 to this many half-lives at the most, before a workload's reference time is moved.
+# A workload's reference time is shifted before a weight can exceed 2 ** MAX_DECAY_EXPONENT.
 MAX_DECAY_EXPONENT = 100
 
 
@@ -22,7 +22,7 @@ def _bucket(value, first, ratio, buckets):
     if value < first:
         return 0
     place = math.log(value * (ratio - 1.0) / first + 1.0) / math.log(ratio)
-    # Compared as floats: an infinite value has no integer.
+    # Compare as floats, because an infinite value cannot be converted to an integer.
     return buckets - 1 if place >= buckets - 1 else int(place)
 
 
@@ -33,14 +33,14 @@ def _start(bucket, first, ratio):
 
 @kernel
 def _decay(at_ns, w, epsilon, half_life_ns, weights, total, reference_ns):
-    """What a sample of this instant weighs, the reference time moved near it if that were too much."""
+    """Return the weight factor of a sample at `at_ns`, shifting the reference time if the factor is too large."""
     reference = reference_ns[w]
     if reference == NO_TIME or at_ns > reference + half_life_ns * MAX_DECAY_EXPONENT:
         rounded = (at_ns + half_life_ns // 2) // half_life_ns * half_life_ns
         if reference != NO_TIME:
-            # By whole half-lives, so that weights change by powers of two alone.
+            # Shift in whole half-lives, so that weights scale by exact powers of two.
             factor = 2.0 ** float((reference - rounded) // half_life_ns)
-            # As upstream, only those between the outermost that aren't empty: what lies beyond keeps its crumbs.
+            # As upstream, scale only from the first to the last non-empty bucket. Residues outside are unchanged.
             low, high = weights.shape[1], -1
             for b in range(weights.shape[1]):
                 if weights[w, b] >= epsilon:
@@ -55,16 +55,16 @@ def _decay(at_ns, w, epsilon, half_life_ns, weights, total, reference_ns):
 
 @kernel
 def add_samples(workload, value, weight, at_ns, epsilon, first, ratio, half_life_ns, weights, total, reference_ns):
-    """Count samples, one after another; a negative weight takes one away, and what is left below epsilon with it.
+    """Add samples in order. A negative weight removes a sample, and any remainder below epsilon.
 
     workload     : int64[S]
-    value        : float64[S]    cores or bytes
+    value        : float64[S]     cores or bytes
     weight       : float64[S]
     at_ns        : int64[S]
-    first, ratio : of the buckets
-    weights      : float64[W, B] changed
-    total        : float64[W]    changed
-    reference_ns : int64[W]      changed; NO_TIME before the first sample
+    first, ratio : size of the first bucket, and growth factor
+    weights      : float64[W, B]  updated
+    total        : float64[W]     updated
+    reference_ns : int64[W]       updated; NO_TIME before the first sample
     """
     for i in range(workload.shape[0]):
         w = workload[i]
@@ -81,9 +81,12 @@ def add_samples(workload, value, weight, at_ns, epsilon, first, ratio, half_life
 
 @kernel
 def percentiles(share, epsilon, first, ratio, weights, total, out):
-    """The end of each workload's first bucket that has a share of the weight below its end; 0 where all are empty.
+    """Find the end of the first bucket at which each workload's cumulative weight reaches each quantile.
 
-    share : float64[K]    weights : float64[W, B]    total : float64[W]    out : float64[W, K], filled
+    quantiles : float64[K]
+    weights   : float64[W, B]
+    total     : float64[W]
+    out       : float64[W, K]  output; 0 for an empty histogram
     """
     buckets = weights.shape[1]
     for w in range(weights.shape[0]):
@@ -107,15 +110,17 @@ def percentiles(share, epsilon, first, ratio, weights, total, out):
 
 @kernel
 def memory_peaks(pod, workload, value, at_ns, oom, interval_ns, window_end_ns, last_ns, peak, oom_peak, out):
-    """Which samples of memory count in the histograms: a pod's highest of each interval; gives how many rows of `out`.
+    """Reduce memory samples to one peak per pod and interval. Return the number of rows written to `out`.
 
-    pod, workload : int64[S]    value : float64[S]    at_ns : int64[S]    oom : bool[S]
-    window_end_ns, last_ns : int64[P]  NO_TIME before a pod's first sample; changed
-    peak, oom_peak : float64[P]  of the interval; changed
-    out           : float64[2 S, 4]  filled with (workload, value, weight, at): weight 1 counts a sample, at the
-                    interval's end, and -1 takes away the one that it replaces
+    pod, workload, at_ns : int64[S]
+    value : float64[S]  bytes
+    oom   : bool[S]     the sample represents an OOM kill
+    window_end_ns, last_ns : int64[P]  updated; NO_TIME before a pod's first sample
+    peak, oom_peak : float64[P]  updated; peaks of the current interval
+    out   : float64[2 S, 4]  output rows (workload, value, weight, time). Weight 1 adds a sample at the end of the
+            interval, and weight -1 removes the sample that it replaces
 
-    A sample older than the last one is passed over, but for an OOM kill's.
+    A sample older than the pod's previous sample is skipped, unless it represents an OOM kill.
     """
     count = 0
     for i in range(pod.shape[0]):

@@ -1,4 +1,4 @@
-"""Autoscalers of a simulated cluster, as data: HorizontalPodAutoscalers and the threshold rule."""
+"""Specifications of the HorizontalPodAutoscalers and threshold autoscalers in a simulation."""
 
 from __future__ import annotations
 
@@ -60,17 +60,37 @@ Table = Mapping[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class Metric:
-    """What an autoscaler looks at, and what it should be: exactly one of utilization, average and value.
+    """A metric of a horizontal autoscaler, and its target.
 
-    kind        : Resource, ContainerResource, Pods, Object or External
-    resource    : of the first two; container : of ContainerResource, the name of its pods' one container, which is
-                  the deployment's
-    name        : of the last three
-    utilization : per cent of the pods' requests
-    average     : a pod's; of Object and External the value shared by the replicas
-    value       : the metric's own
-    source      : where the last three come from: a number, a Series, or a function of the time in ns that gives
-                  a number, or None where there is none. Of Pods it is the total, which ready pods share evenly
+    Exactly one of `utilization`, `average` and `value` must be set.
+
+    Parameters
+    ----------
+    kind : {"Resource", "ContainerResource", "Pods", "Object", "External"}, default "Resource"
+        The metric type.
+    resource : str, default "cpu"
+        The resource of a Resource or ContainerResource metric.
+    container : str, optional
+        The container of a ContainerResource metric. A simulated pod has one container, named after its Deployment.
+    name : str, optional
+        The metric name. Required for Pods, Object and External metrics.
+    utilization : float, optional
+        The target as a whole percentage of the pods' requests. For Resource and ContainerResource metrics.
+    average : str or float, optional
+        The target per pod. An Object or External metric is divided by the number of replicas.
+    value : str or float, optional
+        The target for the value of an Object or External metric.
+    source : str, float, Series, mapping or callable, optional
+        The metric's values: a constant, a `Series` or its arguments, or a function that takes the time in ns and
+        returns a number, or None if there is no value. Required for Pods, Object and External metrics. For a Pods
+        metric, this is a total that the ready pods share equally.
+
+    Raises
+    ------
+    InputError
+        If the target does not suit the metric type, or a required argument is missing.
+    UnknownName
+        If `kind` is unknown.
     """
 
     kind: str = "Resource"
@@ -89,16 +109,16 @@ class Metric:
         given = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         if len(given) != 1 or given[0] not in allowed:
             told = ", ".join(f"{name}={getattr(self, name)!r}" for name in given) or "no target"
-            raise InputError(f"a {self.kind} metric with {told}; wanted exactly one of {', '.join(allowed)}")
+            raise InputError(f"{self.kind} metric: got {told}; expected exactly one of {', '.join(allowed)}")
         custom = self.kind not in ("Resource", "ContainerResource")
         if custom and (not self.name or self.source is None):
-            raise InputError(f"a {self.kind} metric with name={self.name!r} and source={self.source!r}; wanted both")
+            raise InputError(f"{self.kind} metric: name={self.name!r}, source={self.source!r}; both are required")
         if isinstance(self.source, Mapping):
             object.__setattr__(self, "source", _made(Series, self.source, "source"))
         self.spec()
 
     def spec(self) -> MetricSpec:
-        """As the rules want it."""
+        """Return the metric as a `MetricSpec`."""
         (given,) = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         resource = self.resource if self.kind in ("Resource", "ContainerResource") else ""
         return MetricSpec(
@@ -109,42 +129,60 @@ class Metric:
         value = getattr(self, given)
         if given == "utilization":
             if not is_number(value) or value % 1 != 0:
-                raise InputError(f"a {self.kind} metric with utilization={value!r}; wanted a whole number of per cent")
+                raise InputError(f"{self.kind} metric: utilization={value!r}; expected a whole percentage")
             return int(value)
         if resource:
             return amount(resource, value, given) * (1 if resource == CPU else _MILLI)
         return round_up(parse_quantity(value, given) * _MILLI)
 
     def reader(self) -> Source:
-        """The source as a function of time."""
+        """Return the source as a function of the time in ns."""
         source: Any = self.source
         return source if callable(source) else Series(source)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """So many pods, or so many per cent of them, may come or go within a period."""
+    """An HPAScalingPolicy: the maximum change in replicas per period.
+
+    Parameters
+    ----------
+    type : {"Pods", "Percent"}
+        The unit of `value`.
+    value : int
+        The maximum change.
+    period : str or float
+        A whole number of seconds from 1 s to 30 min.
+    """
 
     type: str
     value: int
     period: Span
 
     def rule(self) -> ScalingPolicy:
-        """As the rules want it. Raises InputError."""
+        """Return the policy as a `ScalingPolicy`. Raises InputError if it is invalid."""
         period = _seconds(self.period, "period")
         if not 1 <= period <= 1800:
-            raise InputError(f"policy {self.type}: period={self.period!r}; wanted 1s to 30m")
+            raise InputError(f"policy {self.type}: period={self.period!r}; expected 1s to 30m")
         return ScalingPolicy(self.type, whole_of(self.value, f"policy {self.type}: value", 1, 2**31 - 1), period)
 
 
 @dataclass(frozen=True, kw_only=True)
 class ScalingBehavior:
-    """behavior.scaleUp or scaleDown: what is left out is as Kubernetes has it by default.
+    """behavior.scaleUp or behavior.scaleDown of an HPA. Omitted fields have the Kubernetes defaults.
 
-    window    : no further than the least (up) or most (down) that was wanted within it
-    policies  : limits to the steps; select takes the one that allows most ("Max"), least ("Min"), or no step
-                at all ("Disabled")
-    tolerance : how far a metric may be from its target, as a fraction
+    Parameters
+    ----------
+    window : str or float, optional
+        The stabilization window, in whole seconds up to 1 h. Scaling up stops at the lowest recommendation in the
+        window, and scaling down stops at the highest. The default is 0 for scaling up, and the
+        `downscale_stabilization` flag for scaling down.
+    select : {"Max", "Min", "Disabled"}, default "Max"
+        Use the policy that allows the largest change or the smallest change, or disable this direction.
+    policies : sequence of Policy or mapping, optional
+        Rate limits, such as ``{"type": "Pods", "value": 4, "period": "15s"}``.
+    tolerance : float, optional
+        The relative deviation from the target that causes no scaling. The default is the `tolerance` flag.
     """
 
     window: Span | None = None
@@ -154,26 +192,53 @@ class ScalingBehavior:
 
     def __post_init__(self) -> None:
         if self.policies is not None:
-            policies = listed(self.policies, "policies", "Policies, or of their keys and values")
+            policies = listed(self.policies, "policies", "Policy objects or mappings")
             _set(self, "policies", tuple(_made(Policy, one, "policies", policy_arguments) for one in policies))
 
     def rules(self) -> ScalingRules:
-        """As the rules want it. Raises InputError."""
+        """Convert to the controller's representation.
+
+        Returns
+        -------
+        ScalingRules
+            The rules, with None for omitted fields.
+
+        Raises
+        ------
+        InputError
+            If the window, the tolerance or a policy is invalid.
+        """
         window = None if self.window is None else _seconds(self.window, "window")
         if window is not None and window > 3600:
-            raise InputError(f"window={self.window!r}; wanted 0s to 1h")
+            raise InputError(f"window={self.window!r}; expected 0s to 1h")
         if self.tolerance is not None and not (is_number(self.tolerance) and self.tolerance >= 0):
-            raise InputError(f"tolerance={self.tolerance!r}; wanted a fraction, 0 or more")
+            raise InputError(f"tolerance={self.tolerance!r}; expected a fraction of 0 or more")
         policies: Any = self.policies
         if policies == () and self.select != "Disabled":
-            raise InputError("policies=[]; wanted one at least, or select='Disabled' for no step")
+            raise InputError("policies=[]; expected at least one policy, or select='Disabled' to prevent scaling")
         made = None if policies is None else tuple(one.rule() for one in policies)
         return ScalingRules(window, self.select, made, self.tolerance)
 
 
 @dataclass(frozen=True, kw_only=True)
 class AutoscalerFlags:
-    """kube-controller-manager's flags of the horizontal pod autoscaler, --horizontal-pod-autoscaler-..."""
+    """The --horizontal-pod-autoscaler-* flags of kube-controller-manager.
+
+    Durations are strings such as "15s", or numbers of seconds.
+
+    Parameters
+    ----------
+    period : str or float, default "15s"
+        The time between syncs.
+    tolerance : float, default 0.1
+        The relative deviation from the target that causes no scaling.
+    downscale_stabilization : str or float, default "5m"
+        The default stabilization window for scaling down.
+    cpu_initialization : str or float, default "5m"
+        The period after a pod starts during which its CPU samples count only if taken after it became ready.
+    initial_readiness_delay : str or float, default "30s"
+        An unready pod whose readiness last changed within this time of its start is treated as never ready.
+    """
 
     period: Span = "15s"
     tolerance: float = 0.1
@@ -184,11 +249,11 @@ class AutoscalerFlags:
     def __post_init__(self) -> None:
         duration_ns(self.period, "flags, period", least_ns=1)
         if not (is_number(self.tolerance) and self.tolerance >= 0):
-            raise InputError(f"flags: tolerance={self.tolerance!r}; wanted a fraction, 0 or more")
+            raise InputError(f"flags: tolerance={self.tolerance!r}; expected a fraction of 0 or more")
         self.config()
 
     def config(self) -> HpaConfig:
-        """As the rules want them."""
+        """Return the flags as an `HpaConfig`."""
         return HpaConfig(
             Tolerance(self.tolerance, self.tolerance),
             Readiness(
@@ -201,17 +266,35 @@ class AutoscalerFlags:
 
 @dataclass(frozen=True)
 class HorizontalAutoscaler:
-    """A HorizontalPodAutoscaler of a deployment.
+    """A HorizontalPodAutoscaler for a Deployment.
 
-    name     : the deployment's by default
-    metrics  : by default cpu at 80 % of what is requested. Each is a Metric, a mapping of its arguments, or an entry
-               of spec.metrics as in an autoscaling/v2 manifest; custom and external metrics also need `source`
-    scale_up, scale_down : its behavior; without either, upstream's rules from before there was any
-    flags    : the controller's; autoscalers with the same ones are looked at together
-    behavior : spec.behavior as in an autoscaling/v2 manifest, instead of scale_up and scale_down
+    An unreachable target appears in the `scaling` frame and in the conditions: ScalingLimited has the reason
+    TooManyReplicas, or ScalingActive is False if a metric is unavailable.
 
-    A target that can't be reached shows in the frame `scaling` and in the conditions:
-    ScalingLimited with TooManyReplicas, or ScalingActive False where a metric can't be had.
+    Parameters
+    ----------
+    deployment : str
+        The name of the target Deployment.
+    min_replicas : int, default 1
+        The lower bound on replicas. 0 requires an Object or External metric.
+    max_replicas : int, default 10
+        The upper bound on replicas.
+    metrics : sequence of Metric or mapping, default 80% CPU utilization
+        Each item is a `Metric`, a mapping of its arguments, or an entry of spec.metrics from an autoscaling/v2
+        manifest. Custom and external metrics also need `source`.
+    scale_up, scale_down : ScalingBehavior or mapping, optional
+        The scaling behavior. If both are omitted, upstream's rules for an HPA without spec.behavior apply.
+    flags : AutoscalerFlags or mapping, optional
+        The controller flags. Autoscalers with equal flags are synced together.
+    name : str, optional
+        The name of the autoscaler. The default is the Deployment's name.
+    behavior : mapping, optional
+        spec.behavior from an autoscaling/v2 manifest, as an alternative to `scale_up` and `scale_down`.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the autoscaler.
     """
 
     deployment: str
@@ -230,8 +313,8 @@ class HorizontalAutoscaler:
         _whole_bounds(self)
         with _named(self):
             if not self.metrics:
-                raise InputError("no metrics; wanted at least one")
-            metrics = listed(self.metrics, "metrics", "Metrics, or of their keys and values")
+                raise InputError("metrics is empty; expected at least one metric")
+            metrics = listed(self.metrics, "metrics", "Metric objects or mappings")
             _set(self, "metrics", tuple(_made(Metric, one, "metrics", metric_arguments) for one in metrics))
             self._split_behavior()
             for side in ("scale_up", "scale_down"):
@@ -262,7 +345,7 @@ class HorizontalAutoscaler:
         _set(self, "behavior", None)
 
     def hpa(self) -> HorizontalPodAutoscaler:
-        """As the rules want it."""
+        """Return the spec as a `HorizontalPodAutoscaler`, which `KubernetesOrchestrator.autoscale` accepts."""
         flags: Any = self.flags
         sides: list[Any] = [self.scale_up, self.scale_down]
         up, down = (None if side is None else side.rules() for side in sides)
@@ -273,23 +356,61 @@ class HorizontalAutoscaler:
         specs = tuple(metric.spec() for metric in self._metrics)
         scales_from_zero = any(spec.type in ("Object", "External") for spec in specs)
         if self.min_replicas == 0 and not scales_from_zero:
-            raise InputError("min_replicas=0 needs an Object or External metric: pods that aren't there tell nothing")
+            raise InputError("min_replicas=0 needs an Object or External metric, because other metrics require pods")
         return HorizontalPodAutoscaler(self.max_replicas, self.min_replicas, specs, behavior)
 
     @property
     def _metrics(self) -> tuple[Metric, ...]:
-        return self.metrics  # type: ignore[return-value]  # made ones, since __post_init__
+        return self.metrics  # type: ignore[return-value]  # converted in __post_init__
 
     def build(self, world: World) -> ControllerPort:
-        """The loop that runs it alone; `build_autoscalers` runs several as one."""
+        """Build a controller for this autoscaler alone. `build_autoscalers` combines several.
+
+        Parameters
+        ----------
+        world : World
+            The run that contains the Deployment.
+
+        Returns
+        -------
+        ControllerPort
+            The controller, which the caller adds to the calendar.
+        """
         return _horizontal([self], world, self.name)
 
 
 @dataclass(frozen=True)
 class ThresholdAutoscaler:
-    """The orchestration API's rule: one replica up above a target, one down below half of both. No HPA.
+    """The threshold rule of the orchestration API, a baseline that is not an HPA.
 
-    target_cpu, target_memory : per cent of what the running pods request, on average
+    It adds one replica if either utilization is above its target, and removes one if both are below half of their
+    targets. Durations are strings such as "60s", or numbers of seconds.
+
+    Parameters
+    ----------
+    deployment : str
+        The name of the target Deployment.
+    min_replicas : int, default 1
+        The lower bound on replicas.
+    max_replicas : int, default 10
+        The upper bound on replicas.
+    target_cpu : float, default 70.0
+        The target CPU usage, in percent of the running pods' requests.
+    target_memory : float, default 80.0
+        The target memory usage, in percent of the running pods' requests.
+    scale_up_cooldown : str or float, default "60s"
+        The minimum time from any scaling step to the next scale-up.
+    scale_down_cooldown : str or float, default "300s"
+        The minimum time from any scaling step to the next scale-down.
+    period : str or float, default "15s"
+        The time between syncs.
+    name : str, optional
+        The name of the autoscaler. The default is the Deployment's name.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the autoscaler.
     """
 
     deployment: str
@@ -313,13 +434,13 @@ class ThresholdAutoscaler:
             for key in ("target_cpu", "target_memory"):
                 value = getattr(self, key)
                 if not (is_number(value) and 0 < value < float("inf")):
-                    raise InputError(f"{key}={value!r}; wanted per cent above 0")
+                    raise InputError(f"{key}={value!r}; expected a percentage above 0")
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"
 
     def config(self) -> AutoScalingConfig:
-        """As the rule wants it."""
+        """Return the settings as an `AutoScalingConfig`."""
         return AutoScalingConfig(
             self.name, self.deployment, "", min_replicas=self.min_replicas, max_replicas=self.max_replicas,
             target_cpu_utilization=self.target_cpu, target_memory_utilization=self.target_memory,
@@ -328,7 +449,18 @@ class ThresholdAutoscaler:
         )  # fmt: skip
 
     def build(self, world: World) -> ControllerPort:
-        """The loop that runs it alone."""
+        """Build a controller for this autoscaler alone.
+
+        Parameters
+        ----------
+        world : World
+            The run that contains the Deployment.
+
+        Returns
+        -------
+        ControllerPort
+            The controller, which the caller adds to the calendar.
+        """
         return _threshold([self], world, self.name)
 
 
@@ -338,20 +470,23 @@ Autoscaler = (
 
 
 def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
-    """Add the loops of a run's autoscalers to its calendar: those with the same flags, or period, are one loop.
+    """Add controllers for a run's autoscalers to its calendar.
 
-    Leaves a ScalingRecord for each loop in world.parts["scaling"]. Raises InputError for two
-    of one name or what is no autoscaler, UnknownName for a deployment that isn't there.
+    Horizontal autoscalers with equal flags share a controller, as do threshold autoscalers with equal periods. Each
+    such controller stores a ScalingRecord in world.parts["scaling"].
+
+    Raises InputError for duplicate names or an item that is not an autoscaler, and UnknownName if a Deployment does not
+    exist.
     """
     names = [getattr(one, "name", None) for one in autoscalers]
     for one in autoscalers:
         if not isinstance(one, Autoscaler):
             raise InputError(
-                f"autoscalers holds a {type(one).__name__}; wanted HorizontalAutoscaler or ThresholdAutoscaler, "
+                f"autoscalers contains a {type(one).__name__}; expected HorizontalAutoscaler, ThresholdAutoscaler, "
                 "ClusterAutoscaler, Karpenter, VerticalAutoscaler or Descheduler"
             )
         if names.count(one.name) > 1:
-            raise InputError(f"two autoscalers are named {one.name!r}; wanted a name of its own for each")
+            raise InputError(f"two autoscalers are named {one.name!r}; expected unique names")
     horizontal = _grouped([one for one in autoscalers if isinstance(one, HorizontalAutoscaler)], lambda one: one.flags)
     threshold = _grouped([one for one in autoscalers if isinstance(one, ThresholdAutoscaler)], lambda one: one.period)
     for number, group in enumerate(horizontal, start=1):
@@ -363,7 +498,7 @@ def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
         world.calendar.add(build_vertical(sized, world))
     of_nodes = [one for one in autoscalers if isinstance(one, ClusterAutoscaler | Karpenter)]
     if len(of_nodes) > 1:
-        raise InputError(f"{len(of_nodes)} autoscalers of nodes; wanted one, with all the groups")
+        raise InputError(f"got {len(of_nodes)} node autoscalers; expected one that manages all node groups")
     for each in of_nodes:
         world.calendar.add(each.build(world))
     for again in (one for one in autoscalers if isinstance(one, Descheduler)):
@@ -386,7 +521,7 @@ def _horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World, name:
     for one in autoscalers:
         _check_deployment(one, world)
         hpa = one.hpa()
-        # Each autoscaler's sources are its own, so that two may call theirs the same.
+        # Prefix metric names with the autoscaler's name, so that two autoscalers can use the same metric name.
         specs = tuple(replace(m, name=f"{one.name}/{m.name}") if m.name else m for m in hpa.metrics)
         workloads.append(ScaledWorkload(one.name, one.deployment, replace(hpa, metrics=specs)))
     sources = {
@@ -444,7 +579,7 @@ def _check_deployment(one: HorizontalAutoscaler | ThresholdAutoscaler, world: Wo
 
 @contextmanager
 def _named(one: object) -> Iterator[None]:
-    """Errors within say which autoscaler it is."""
+    """Prefix any InputError with the autoscaler's name."""
     try:
         yield
     except InputError as error:
@@ -461,11 +596,11 @@ def _whole_bounds(one: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
 
 
 def _made(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
-    """A value, or one made of a table such as TOML gives. Raises UnknownName for a key that nothing has."""
+    """Return `value` as an instance of `kind`, converting a mapping. Raises UnknownName for an unknown key."""
     if isinstance(value, kind):
         return value
     if not isinstance(value, Mapping):
-        raise InputError(f"{where}: {value!r}; wanted a {kind.__name__} or its keys and values")
+        raise InputError(f"{where}: {value!r}; expected a {kind.__name__} or a mapping of its arguments")
     value = translate(value)
     known = [one.name for one in fields(kind)]  # type: ignore[arg-type]
     for key in value:
@@ -484,5 +619,5 @@ def _set(one: object, key: str, value: object) -> None:
 def _seconds(span: Span, where: str) -> int:
     whole, rest = divmod(duration_ns(span, where), SECOND_NS)
     if rest:
-        raise InputError(f"{where}={span!r}; wanted whole seconds, as Kubernetes does")
+        raise InputError(f"{where}={span!r}; expected whole seconds, as in Kubernetes")
     return whole

@@ -1,4 +1,4 @@
-"""What a simulated cluster's metrics APIs answer: a metrics server over the pods' usage, and custom series."""
+"""Simulated metrics APIs: a metrics server based on pod usage, and custom metric series."""
 
 from __future__ import annotations
 
@@ -22,16 +22,25 @@ from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
 
-# metrics-server's own --metric-resolution.
+# The --metric-resolution of metrics-server.
 RESOLUTION_NS: Final = 15 * SECOND_NS
 _MILLI: Final = 1000
 
 
 @dataclass(frozen=True)
 class Series:
-    """A number that swings as a cosine over the day: requests a second, the length of a queue.
+    """A metric that follows a cosine, such as requests per second or a queue length.
 
-    swing : from 0, none, to 1, where it falls to nothing at the lowest point
+    Parameters
+    ----------
+    mean : str or float
+        The mean value, as a number or a Kubernetes quantity.
+    swing : float, default 0.0
+        The amplitude relative to the mean, from 0 (constant) to 1 (zero at the trough).
+    peak : str or float, default "14h"
+        The time of the peak within each period, as a duration or in seconds.
+    period : str or float, default "24h"
+        The length of one cycle, as a duration or in seconds.
     """
 
     mean: Quantity
@@ -41,31 +50,31 @@ class Series:
 
     def __post_init__(self) -> None:
         if parse_quantity(self.mean, "series, mean") < 0:
-            raise InputError(f"series: mean={self.mean!r}; wanted 0 or more")
+            raise InputError(f"series: mean={self.mean!r}; expected 0 or more")
         duration_ns(self.peak, "series, peak")
         duration_ns(self.period, "series, period", least_ns=1)
         if not 0 <= self.swing <= 1:
-            raise InputError(f"series: swing={self.swing!r}; wanted a number from 0 to 1")
+            raise InputError(f"series: swing={self.swing!r}; expected a number from 0 to 1")
 
     def __call__(self, now_ns: int) -> float:
-        """Its value at an instant."""
+        """Return the value at `now_ns`."""
         turn = (now_ns - duration_ns(self.peak)) % duration_ns(self.period) / duration_ns(self.period)
         return float(parse_quantity(self.mean)) * (1 + self.swing * math.cos(2 * math.pi * turn))
 
 
-# What a custom metric is at an instant; None where the API has no answer.
+# Maps a time in ns to the value of a custom metric, or to None if the metric is unavailable.
 Source = Callable[[int], float | None]
 
 
 class SimulatedMetrics:
-    """A metrics server that looks every 15 s, and custom metrics by name.
+    """A metrics server that scrapes every 15 s, plus custom metrics.
 
-    sources : by name; a metric of pods is a total that the ready pods share evenly
-    workloads : the workloads' names by number
-    nodes_break : whether nodes ever do
+    sources         : custom metrics by name. A Pods metric is a total that the ready pods share equally
+    workloads       : returns the workload names, by index
+    has_node_faults : returns whether nodes can fail in this run
 
-    A pod is sampled once its container has run for a whole interval, as long as its node
-    is up. A pod has one container, which is called as its workload.
+    A pod is sampled once its container has run for a full interval, provided that its node is up. Each pod has one
+    container, named after its workload.
     """
 
     window_ns = RESOLUTION_NS
@@ -100,7 +109,7 @@ class SimulatedMetrics:
     def containers(self, container: str, pod_rows: Ints, resource: int, now_ns: int) -> tuple[Ints, Ints, Ints]:
         owners, names = self._state.pod_owner[pod_rows].tolist(), self._workloads()
         if any(names[owner] != container for owner in owners):
-            raise MetricUnavailable("container_not_found", f"no container {container!r}")
+            raise MetricUnavailable("container_not_found", f"container {container!r} not found")
         used, taken_ns = self.resources(pod_rows, [resource], now_ns)
         return used[0], self._state.pod_request[pod_rows, resource], taken_ns
 
@@ -114,15 +123,17 @@ class SimulatedMetrics:
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
         value = self._sources[name](now_ns)
         if value is None:
-            raise MetricUnavailable("no_value", f"no value of {name!r} now")
+            raise MetricUnavailable("no_value", f"metric {name!r} has no value at this time")
         if not (isinstance(value, Real) and math.isfinite(value)):
-            raise PluginError(f"the source of metric {name!r} gave {value!r}; wanted a number, or None for no value")
+            raise PluginError(
+                f"the source of metric {name!r} returned {value!r}; expected a number, or None for no value"
+            )
         return (round(value * _MILLI),)
 
     def steady_until_ns(self, now_ns: int) -> int:
         swings = any(load.swing for load in self._usage.loads_by_owner.values())
         varies = any(not (isinstance(one, Series) and not one.swing) for one in self._sources.values())
-        # A node that breaks answers no more, and no verb says so.
+        # A failed node stops reporting metrics without any journal entry.
         return now_ns if swings or varies or self._nodes_break() else NEVER
 
     def _taken(self, pod_rows: Ints, at_ns: int) -> Ints:

@@ -1,4 +1,4 @@
-"""What a run's autoscalers saw over time, at most some two thousand times a run."""
+"""Time series of autoscaler metrics and replica counts, downsampled to about 2,000 samples per run."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricSpec
 from k8slab.domain.resources import CPU, unit_of
 
-SAMPLES: Final = 2016  # every five minutes of a week
+SAMPLES: Final = 2016  # one sample every five minutes for a week
 _MILLI: Final = 1000
 
 
 class ScalingRecord:
-    """Keeps a sync's replicas and metrics, the first of each sampling interval; changes nothing that is simulated.
+    """Records the first sync of each sampling interval. Recording does not affect the simulation.
 
     autoscalers, workloads : [H] names
-    metrics   : of each
+    metrics : the metrics of each autoscaler
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class ScalingRecord:
         self._values: list[npt.NDArray[np.float64]] = []
 
     def horizontal(self, sync: Sync) -> None:
-        """Take note of a HorizontalScaler's sync."""
+        """Record a sync of a `HorizontalScaler`."""
         if sync.time_ns >= self._next_ns:
             verdict = sync.verdict
             seen = np.where(self._relative, verdict.utilization, verdict.usage).astype(np.float64)
@@ -54,19 +54,19 @@ class ScalingRecord:
             self._add(sync.time_ns, sync.spec, verdict.desired, sync.ready, seen)
 
     def forget(self, from_ns: int) -> None:
-        """What was noted of that instant and later was of syncs that will be made anew."""
+        """Discard the samples at or after `from_ns`, because their syncs were rolled back."""
         while self._times and self._times[-1] >= from_ns:
             for notes in (self._times, self._replicas, self._values):
                 notes.pop()
         self._next_ns = (self._times[-1] // self._every_ns + 1) * self._every_ns if self._times else 0
 
     def threshold(self, sync: ThresholdSync) -> None:
-        """Take note of a ThresholdScaler's pass."""
+        """Record a sync of a `ThresholdScaler`."""
         if sync.time_ns >= self._next_ns:
             self._add(sync.time_ns, sync.spec, sync.spec, sync.ready, np.stack([sync.cpu, sync.memory], axis=1).ravel())
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
-        """A row for each time, autoscaler and metric, in this order: see the frame `autoscaling`."""
+        """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
         times, count = len(self._times), len(self._flat)
         of = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
         replicas = np.array(self._replicas, dtype=np.int64).reshape(times, 3, len(self.autoscalers))[:, :, of]
@@ -96,7 +96,7 @@ class ScalingRecord:
 
 
 def metric_unit(metric: MetricSpec) -> str:
-    """What a metric's value and target are in."""
+    """Return the unit of a metric's value and target."""
     if metric.target_type == "Utilization":
         return "% of requests"
     if metric.type in ("Resource", "ContainerResource"):
@@ -105,7 +105,7 @@ def metric_unit(metric: MetricSpec) -> str:
 
 
 def _scale(metric: MetricSpec) -> float:
-    """What the rules' unit is divided by."""
+    """Return the divisor that converts a metric's internal unit to its display unit."""
     if metric.target_type == "Utilization" or (metric.type != "Pods" and metric.resource == CPU):
         return 1.0
     return float(_MILLI)

@@ -1,4 +1,4 @@
-"""VerticalPodAutoscalers of a simulated cluster, as data."""
+"""Specifications of the VerticalPodAutoscalers in a simulation."""
 
 from __future__ import annotations
 
@@ -23,13 +23,24 @@ _LARGEST = 2**62
 
 @dataclass(frozen=True)
 class VerticalAutoscaler:
-    """A VerticalPodAutoscaler of a deployment: what its pods request follows what they use.
+    """A VerticalPodAutoscaler, which adjusts a Deployment's pod requests to match usage.
 
-    update_mode : "recreate" evicts pods whose request is far off, "in-place" changes it where the node has room,
-                  "initial" sizes only pods that are made anew, "off" only watches
-    min_allowed, max_allowed : {"cpu": "100m", "memory": "256Mi"}
+    Parameters
+    ----------
+    deployment : str
+        The name of the target Deployment.
+    update_mode : {"recreate", "in-place", "initial", "off"}, default "recreate"
+        "recreate" evicts pods whose requests are far from the recommendation. "in-place" resizes them if the node has
+        enough free capacity. "initial" sizes only new pods. "off" only computes recommendations.
+    min_allowed, max_allowed : mapping of str to quantity, optional
+        Bounds on the recommendation, such as ``{"cpu": "100m", "memory": "256Mi"}``. Unbounded by default.
+    name : str, optional
+        The name of the autoscaler. The default is the Deployment's name followed by "-size".
 
-    Raises InputError that names the autoscaler, the key and the value.
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the autoscaler, the key and the value.
     """
 
     deployment: str
@@ -45,7 +56,7 @@ class VerticalAutoscaler:
             raise UnknownName("update mode", self.update_mode, MODES, f"In {self}.")
         least, most = self._amounts("min_allowed", 0), self._amounts("max_allowed", _LARGEST)
         if min(least) < 0:
-            raise InputError(f"{self}: min_allowed={self.min_allowed!r}; wanted 0 or more of each")
+            raise InputError(f"{self}: min_allowed={self.min_allowed!r}; expected 0 or more for each resource")
         if least[0] > most[0] or least[1] > most[1]:
             raise InputError(f"{self}: min_allowed={self.min_allowed!r} is above max_allowed={self.max_allowed!r}")
 
@@ -53,7 +64,23 @@ class VerticalAutoscaler:
         return f"autoscaler {self.name!r}"
 
     def sized(self, world: World) -> SizedWorkload:
-        """As the loop wants it. UnknownName for a deployment that isn't there."""
+        """Convert to the controller's representation.
+
+        Parameters
+        ----------
+        world : World
+            The run that contains the Deployment.
+
+        Returns
+        -------
+        SizedWorkload
+            The target workload, update mode and bounds.
+
+        Raises
+        ------
+        UnknownName
+            If the Deployment does not exist.
+        """
         workloads = world.workloads
         names = [name for n, name in enumerate(workloads.names) if workloads.spec(n).kind == "Deployment"]
         if self.deployment not in names:
@@ -75,7 +102,7 @@ class VerticalAutoscaler:
 
 
 def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> ControllerPort:
-    """One loop of all of them."""
+    """Build one controller for all vertical autoscalers."""
     evictor, _ = evicting(world)
     sized = [one.sized(world) for one in autoscalers]
     loop = VerticalAutoscalerLoop(
@@ -86,7 +113,7 @@ def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> C
 
 
 def _kills(world: World) -> Callable[[], tuple[Ints, Ints]]:
-    """The containers that were killed for memory since the last time, by what the healers told."""
+    """Return a function that reads new OOM kills from the `healing` table, as pod rows and times."""
     seen = 0
 
     def since() -> tuple[Ints, Ints]:

@@ -1,4 +1,4 @@
-"""Wires one run: state, clock, streams and loops, from descriptions that are never changed."""
+"""Assemble the state, clock, random streams and controllers of one run from immutable descriptions."""
 
 from __future__ import annotations
 
@@ -56,9 +56,9 @@ PlacerMaker = Callable[[Policy, ClusterState, int], PlacerPort]
 def new_world(
     cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int, placer: PlacerMaker | None = None
 ) -> World:
-    """A run at its beginning: nothing has arrived, and no faults or autoscalers are there yet.
+    """Return a run at time 0, before any arrivals and without faults or autoscalers.
 
-    Raises InputError where two parts share a name.
+    Raises InputError if two parts have the same name.
     """
     POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
     clock = VirtualClock()
@@ -117,15 +117,21 @@ def _has_gpus_for(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Ma
 
 
 def _decides_by_room(policy: Policy, objects: ApiObjects) -> bool:
-    """Whether to pods that say nothing a policy refuses nodes only for their own sake, or for who keeps others away."""
+    """Return whether a pod without constraints is rejected only for node-local reasons.
+
+    Other pods' anti-affinity also counts as such a reason. Overcommitting policies and default hard spread constraints
+    do not qualify.
+    """
     defaults = [one for item in policy.filters if isinstance(item, PodTopologySpread) for one in item.defaults or ()]
     spreads = any(one.hard for one in defaults) and bool(objects.services or objects.controllers)
     return not (policy.may_overfill or spreads)
 
 
 def _as_spread_by_default(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
-    """With what kube-scheduler goes by to spread workloads' pods that don't ask for it: whom a ReplicaSet or
-    StatefulSet selects."""
+    """Return the cluster with a selector for each Deployment and StatefulSet.
+
+    kube-scheduler uses these selectors to apply default topology spread to pods that have no constraints of their own.
+    """
     spread = [part for part in parts if isinstance(part, Deployment | StatefulSet)]
     if not spread:
         return cluster
@@ -146,7 +152,7 @@ def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
 
 
 class _Bare:
-    """Gives pods that no workload owns their rows, and collects when they arrive."""
+    """Allocates rows for pods that no workload owns, and collects their arrival times."""
 
     def __init__(self, state: ClusterState, streams: Streams, until_ns: int) -> None:
         self._state = state
@@ -155,11 +161,11 @@ class _Bare:
         self._names: set[str] = set()
         self._at: list[Ints] = []
         self._rows: list[Ints] = []
-        # Pods that the cluster has already, as they were promised a node: a dump's workload names them, too.
+        # Nominated pods are already in the state, and the workload of a cluster dump lists them too.
         self._waiting = {state.pod_name(row): row for row in state.pending_rows().tolist()}
 
     def add(self, part: Workload | PodStream, kubelets: Kubelets, usage: PodUsage) -> None:
-        """Pods of a trace, or of a stream that is drawn here."""
+        """Add the pods of a trace, or draw the pods of a stream."""
         if isinstance(part, PodStream):
             pods, at, lasting = self._drawn(part)
             startup, uses, name = duration_ns(part.startup), part.usage, part.name
@@ -187,7 +193,7 @@ class _Bare:
 
     def _drawn(self, stream: PodStream) -> tuple[Workload, Ints, Ints]:
         if stream.name in self._names:
-            raise InputError(f"two streams are named {stream.name!r}; wanted a name of its own for each")
+            raise InputError(f"two streams are named {stream.name!r}; expected unique names")
         self._names.add(stream.name)
         draws = {what: self._streams.generator(f"{what}/{stream.name}") for what in ("arrivals", "shapes", "lifetimes")}
         at = stream.arrivals.times(self._until_ns, draws["arrivals"])
@@ -205,7 +211,7 @@ class _Bare:
         return pods, at[order], lasting
 
     def arrivals(self) -> Arrivals:
-        """The loop that lets them arrive: by time, and by row within an instant."""
+        """Return the arrival controller, with pods ordered by time and then by row."""
         none = [np.zeros(0, dtype=np.int64)]
         at, rows = np.concatenate(self._at or none), np.concatenate(self._rows or none)
         order = np.argsort(at, kind="stable")
@@ -213,7 +219,7 @@ class _Bare:
 
 
 class _Births:
-    """Gives the pods that a workload makes their lifetimes and usage, each workload from streams of its own."""
+    """Assigns lifetimes and usage to a workload's new pods, from separate random streams per workload."""
 
     usage: PodUsage
     workloads: WorkloadController
@@ -225,7 +231,7 @@ class _Births:
         self._dice: dict[int, tuple[np.random.Generator, np.random.Generator]] = {}
 
     def add(self, owner: int, part: Deployment | StatefulSet | Job | DaemonSet) -> None:
-        """The workload of this number."""
+        """Register the workload with index `owner`."""
         self._parts[owner] = part
         self._dice[owner] = (
             self._streams.generator(f"lifetimes/{part.name}"),
@@ -239,7 +245,7 @@ class _Births:
         lifetimes, usage = self._dice[owner]
         if isinstance(part, Job):
             self._kubelets.set_lifetime(rows, as_distribution(part.durations).draw(len(rows), lifetimes))
-        # Now rather than before: admission may have filled in what the workload doesn't say.
+        # Read the requests at pod creation, because admission may have filled in defaults.
         self.usage.describe(owner, self.workloads.spec(owner).request)
         self.usage.set_share(rows, part.usage, usage)
 

@@ -1,4 +1,23 @@
-"""Long stretches in which pods merely come, are placed and end: lived through in one go, not instant by instant."""
+"""Fast-forward through intervals in which pods only arrive, are scheduled and finish.
+
+Data structure. An interval is described by a `Course`: arrays of the next arrivals, completions and node joins, sorted
+by time, plus the pending pods and the autoscaler's scan schedule. The placer simulates it in one compiled call and
+returns a `Lived`, whose event buffer is replayed into the state as one batch.
+
+Invariant. Afterwards, the journal and all state columns equal those of a step-by-step run, row for row. An interval
+therefore ends before any event with other effects:
+
+- an uncovered controller is due, or watches the event;
+- a workload starts, or a pod of a workload is bound or finishes;
+- a pod uses devices, has zero lifetime, is bound to a node that is down, or suffers a fault.
+
+Completions beyond the end of the interval go back to the kubelets' timers, and lookahead controllers are rolled back to
+it.
+
+Cost. Each interval takes a constant number of NumPy calls over its events and the pending pods, plus the compiled
+placement work. A step-by-step run instead polls every controller in Python at every event. An interval holds at most
+MAX_ARRIVALS arrivals.
+"""
 
 from __future__ import annotations
 
@@ -35,38 +54,37 @@ from k8slab.simulation.workloads.arrival_controller import Arrivals
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state import VERBS, ClusterState
 
-# The state's codes of what a course tells.
+# The journal event type for each event code of the kernel.
 _TOLD: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
 _VERBS: Final = np.array([VERBS.index(verb) for verb in _TOLD], dtype=np.int8)
-# So many arrivals at a time, so that whoever watches hears of it now and then.
+# Maximum arrivals per interval, so that progress callbacks run regularly.
 MOST: Final = 4096
 
 
 @runtime_checkable
 class PlayerPort(Protocol):
-    """A placer that can live through comings, waits and goings: k8slab.policies.incremental.indexed_placer.Player."""
+    """A placer that can fast-forward. Implemented by `Player`."""
 
     def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
-        """What comes of a course; None where that can't be told ahead. templates : of the nodes that join
+        """Simulate an interval, or return None if it cannot be fast-forwarded.
 
-        Within an instant first nodes join, then the pods end whose time is over, by row, then others come, then the
-        scheduler tries: who came, and if some ended or joined, all who wait. An instant in which a pod is refused that
-        may not wait, or bound that may not go, or bound to a node of `rules.down`, isn't lived
-        through, and nothing after it. `kind`, `ends.node` and `joins.node` of the course are filled by the player.
+        `templates` describes the nodes that join. Within a time step, nodes join first, then pods finish in row order,
+        then pods arrive. The scheduler then tries the new pods, and all pending pods if a pod finished or a node
+        joined.
 
-        The caller plays all of it into the state, and then calls `settle`.
+        The simulation stops before the first step that rejects a pod that may not stay pending, binds a pod whose
+        binding has other effects, or binds a pod to a node that the input marks as down. The placer fills in the
+        input's pod classes and node indices.
+
+        The caller must replay all resulting events into the state and then call `settle`.
         """
 
     def settle(self) -> None:
-        """The state was told of all that was lived through."""
+        """Acknowledge that all simulated events have been replayed into the state."""
 
 
 class Stretch:
-    """Lives through what lies before an instant by itself, as the loops it stands for would have.
-
-    Only where nothing else can happen: no pod of a workload ends or is bound. The journal
-    and all columns are then as they would be, row for row.
-    """
+    """Fast-forwards the arrival, kubelet, workload and scheduling controllers. Implements `LeaperPort`."""
 
     def __init__(
         self,
@@ -93,7 +111,7 @@ class Stretch:
         self.covers: tuple[ControllerPort, ...] = (arrivals, kubelets, workloads, scheduler)
 
     def let_join(self, cloud: Cloud) -> None:
-        """Nodes of this cloud may join in stretches; of one cloud only."""
+        """Allow the nodes of a cloud to join during fast-forward intervals. Only the first cloud is accepted."""
         if self._cloud is None:
             self._cloud = cloud
             self.covers = (*self.covers, cloud)
@@ -108,7 +126,7 @@ class Stretch:
         heeded: Collection[int] = (),
         rounds: Rounds | None = None,
     ) -> bool:
-        """Live through all instants before this one; False, and nothing done, where that can't be done at once."""
+        """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none can be simulated."""
         now_ns = self._clock.now()
         if not self._quiet(now_ns) or (self._scheduler.waiting and not some_may_wait):
             return False
@@ -134,11 +152,11 @@ class Stretch:
             stop_ns = self._live(course, [one.template for one in joining])
         for one in beside:
             one.go_back(stop_ns)
-        # Nothing, if the first instant is for the loops themselves.
+        # There is no progress if the first time step must run individually.
         return self._state.version != version or due != [one.next_ns(now_ns) for one in beside]
 
     def _quiet(self, now_ns: int) -> bool:
-        """Whether every loop has nothing to do but what time brings."""
+        """Return whether the covered controllers have no work due now and their future work is predictable."""
         for loop in (self._kubelets, self._workloads, self._scheduler):
             at_ns = loop.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
@@ -147,13 +165,13 @@ class Stretch:
         return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.foreseeable
 
     def _minds_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these pods take devices of their node, which are chosen when they are bound."""
+        """Return bool[n]: the pods that use node devices, which are chosen at binding."""
         if not self._state.node_devices.capacity.any():
             return np.zeros(len(rows), dtype=np.bool_)
         return asked_units(self._state.schema.names, self._state.pod_request[rows]) > 0
 
     def _down_or(self, heeded: Collection[int]) -> npt.NDArray[np.bool_]:
-        """bool[.]: these nodes, and those that are down."""
+        """Return a mask of the nodes that are down or watched."""
         nodes = self._kubelets.nodes_down
         if heeded:
             nodes = with_room(nodes, self._state.node_count).copy()
@@ -168,11 +186,11 @@ class Stretch:
         return Joins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
 
     def _ordinary(self, rows: Ints, lasting: Ints) -> npt.NDArray[np.bool_]:
-        """bool[n]: a pod that ends in the instant it is bound is nothing for here, nor is one that takes devices."""
+        """Return bool[n]: the pods that can be fast-forwarded, which have a positive lifetime and use no devices."""
         return (lasting > 0) & ~self._minds_devices(rows) if self._has_devices else lasting > 0
 
     def _comes(self, before_ns: int) -> tuple[Ints, Ints, int]:
-        """The next arrivals, and the instant before which they may be lived through."""
+        """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
         at, rows = self._arrivals.ahead(before_ns)
         if len(at) > MOST:
             return self._comes(int(at[MOST]))
@@ -180,13 +198,13 @@ class Stretch:
         if np.count_nonzero(ordinary) < len(rows):
             return self._comes(int(at[ordinary.argmin()]))
         if self._kubelets.watched:
-            # As if all started as soon as they can: who has to wait is struck later.
+            # Assume that every pod starts as early as possible. A pod that stays pending can only fail later.
             waiting_ns = self._kubelets.foreseen(self._scheduler.waiting_rows, self._clock.now())
             before_ns = min(before_ns, waiting_ns, self._kubelets.foreseen(rows, at))
         return at, rows, before_ns
 
     def _ends(self, before_ns: int, heeded: Collection[int]) -> tuple[Ends, int]:
-        """The next that end, taken from the kubelets, and the instant before which they may be lived through."""
+        """Take the next completions from the kubelets. Also return the latest end of the interval that they allow."""
         (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
         if self._has_devices:
             before_ns = int(at_ns[self._minds_devices(rows)].min(initial=before_ns))
@@ -196,7 +214,7 @@ class Stretch:
         return Ends(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
 
     def _pods(self, coming: Ints, some_may_wait: bool) -> Pods:
-        """These who come, and those who wait."""
+        """Return the columns of the arriving pods, followed by those of the pending pods."""
         state, queue, come = self._state, self._scheduler.queue, len(coming)
         rows = np.concatenate([coming, queue.rows])
         lasting, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
@@ -213,7 +231,7 @@ class Stretch:
         return Pods(rows, kind, lasting, priority, may_wait, may_go, refusals, since_ns, sequence)
 
     def _live(self, course: Course, templates: Sequence[NodeTemplate]) -> int:
-        """Live through as much of it as can be; gives the first instant that wasn't."""
+        """Simulate as much of the interval as possible. Return the first time that was not simulated."""
         lived, ends = self._placer.live(course, templates), course.ends
         stop_ns = self._clock.now() if lived is None else lived.before_ns
         if len(ends.row) and ends.at_ns.item(-1) >= stop_ns:
@@ -224,7 +242,7 @@ class Stretch:
         return stop_ns
 
     def _take(self, course: Course, lived: Lived) -> None:
-        """Tell the state and the loops what was done for them."""
+        """Apply the result to the state and to the covered controllers."""
         told, pods = lived.told, course.pods
         verbs = told.verb.tobytes()
         if self._cloud is not None:

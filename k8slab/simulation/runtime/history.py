@@ -1,4 +1,4 @@
-"""What a run's journal says about every pod, and about the whole cluster over time. Numpy only; reads, never writes."""
+"""Derive per-pod statistics and cluster time series from a run's journal. Read-only, and uses only NumPy."""
 
 from __future__ import annotations
 
@@ -23,26 +23,27 @@ _READY: Final = NODE_STATES.index(NodeState.READY)
 
 @dataclass(frozen=True, eq=False)
 class Steps:
-    """A quantity that changes in steps: `change[k]` is added at `at_ns[k]`; 0 before the first.
+    """A step function that starts at 0 and adds `change[k]` at `at_ns[k]`.
 
-    at_ns : int64[K], sorted. change : int64[K] or float64[K]
+    at_ns  : int64[K], sorted
+    change : int64[K] or float64[K]
     """
 
     at_ns: Ints
     change: npt.NDArray[Any]
 
     def value_at(self, at_ns: Ints) -> npt.NDArray[Any]:
-        """What it is at these instants, what happens then included."""
+        """Return the values at the given times, including changes at exactly those times."""
         total = np.concatenate([np.zeros(1, dtype=self.change.dtype), np.cumsum(self.change)])
         return np.asarray(total[np.searchsorted(self.at_ns, at_ns, side="right")])
 
     def means(self, edges_ns: Ints) -> npt.NDArray[np.float64]:
-        """float64[B]: its mean over each bin between neighbouring edges, by how long it had each value."""
+        """Return float64[B]: the time-weighted mean over each bin between consecutive edges."""
         spans = np.diff(edges_ns).astype(np.float64)
         return np.diff(self._integral(edges_ns)) / np.where(spans > 0, spans, 1.0)
 
     def _integral(self, at_ns: Ints) -> npt.NDArray[np.float64]:
-        # The area until t is t * value(t) less what each step missed: sum of change * its instant.
+        # The integral up to t is t * value(t) - sum(change * time of change).
         where = np.searchsorted(self.at_ns, at_ns, side="right")
         total = np.concatenate([[0.0], np.cumsum(self.change, dtype=np.float64)])[where]
         missed = np.concatenate([[0.0], np.cumsum(self.change.astype(np.float64) * self.at_ns)])[where]
@@ -50,9 +51,10 @@ class Steps:
 
 
 class Resizes(NamedTuple):
-    """Pods that requested more or less from then on.
+    """In-place changes of pod requests.
 
-    at_ns, pod_rows : int64[K]. growth : resource -> int64[K]; others stayed as they were
+    at_ns, pod_rows : int64[K]
+    growth : resource index -> int64[K]; other resources are unchanged
     """
 
     at_ns: Ints
@@ -61,7 +63,7 @@ class Resizes(NamedTuple):
 
     @classmethod
     def told(cls, sink: EventLog, schema: ResourceSchema) -> Resizes:
-        """Those that right-sizing told of."""
+        """Read the resizes from the `right_sizing` table."""
         told = sink.columns("right_sizing")
         done = told["action"] == "resize"
         growth = {
@@ -72,11 +74,11 @@ class Resizes(NamedTuple):
 
 
 class History:
-    """The journal of a run, read once.
+    """Statistics of a run, computed from its journal.
 
-    until_ns    : when the run ended
-    node_states : int8[N], those of the nodes that it began with
-    resizes     : of pods of workloads while they held a node, in order
+    until_ns    : end time of the run
+    node_states : int8[N], the states of the initial nodes
+    resizes     : resizes of bound workload pods, in time order
     """
 
     def __init__(
@@ -97,32 +99,32 @@ class History:
 
     @cached_property
     def arrived_ns(self) -> Ints:
-        """int64[P]: when each pod came; NEVER for those that had a row but didn't come before the end."""
+        """int64[P]: the arrival time of each pod, or NEVER if it did not arrive before the end."""
         return self._first("POD_ADDED")
 
     @cached_property
     def bound_ns(self) -> Ints:
-        """int64[P]: when each was bound first, NEVER if it wasn't."""
+        """int64[P]: the time of each pod's first binding, or NEVER."""
         return self._first("BOUND")
 
     @cached_property
     def ended_ns(self) -> Ints:
-        """int64[P]: when each ended or was removed, NEVER if it is still there."""
+        """int64[P]: the time at which each pod finished or was deleted, or NEVER."""
         return self._first("FINISHED", "POD_REMOVED")
 
     @cached_property
     def evictions(self) -> Ints:
-        """int64[P]: how often each lost its node and had to wait again."""
+        """int64[P]: the number of times that each pod was unbound and became pending again."""
         return self._count("UNBOUND")
 
     @cached_property
     def restarts(self) -> Ints:
-        """int64[P]: how often the containers of each were started again where it was."""
+        """int64[P]: the number of container restarts of each pod."""
         return self._count("RESTARTED")
 
     @cached_property
     def pending_ns(self) -> Ints:
-        """int64[P]: how long each waited for a node in all, until the run's end."""
+        """int64[P]: the total time that each pod was pending, up to the end of the run."""
         came, found = self._waits()
         total = np.zeros(self.state.pod_count, dtype=np.int64)
         np.add.at(total, self._pod[found], self._time[found])
@@ -142,7 +144,7 @@ class History:
         return np.bincount(self._pod[self._where(verb)], minlength=self.state.pod_count)
 
     def _waits(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
-        """Where the journal says that a pod begins to wait for a node, and where that it waits no longer."""
+        """Return masks of the journal entries at which a pod starts and stops being pending."""
         nowhere = self._where("FINISHED", "POD_REMOVED") & (self._node < 0)
         first_end = nowhere & (self._time == self._ended_of(self._pod)) & ~self._ended_before()
         return self._where("POD_ADDED", "UNBOUND"), self._where("BOUND") | first_end
@@ -152,7 +154,7 @@ class History:
         return np.asarray(ended[np.where(pods >= 0, pods, -1)])
 
     def _ended_before(self) -> npt.NDArray[np.bool_]:
-        """bool[J]: entries that end a pod which had ended already: its removal after it finished."""
+        """Return bool[J]: the journal entries that delete a pod that had already finished."""
         ends = np.flatnonzero(self._where("FINISHED", "POD_REMOVED"))
         _, first = np.unique(self._pod[ends], return_index=True)
         again = np.zeros(len(self._time), dtype=np.bool_)
@@ -163,29 +165,29 @@ class History:
 
     @cached_property
     def pending(self) -> Steps:
-        """Pods that wait for a node."""
+        """The number of pending pods."""
         came, found = self._waits()
         return self._steps(came, found)
 
     @cached_property
     def running(self) -> Steps:
-        """Pods that hold a node."""
+        """The number of bound pods."""
         return self._steps(*self._holds())
 
     def requested(self, resource: int) -> Steps:
-        """What the pods that hold a node request of a resource, foreign usage not counted."""
+        """Return the bound pods' total request for a resource, excluding usage not attributed to a pod."""
         at_ns, _, change = self._asked(resource)
         return Steps(at_ns, change)
 
     def pods_of(self, owner: int) -> Steps:
-        """The pods of a workload that hold a node."""
+        """Return the number of bound pods of a workload."""
         at, change, owners = self._owned
         mine = owners == owner
         return Steps(at[mine], change[mine])
 
     @cached_property
     def _owned(self) -> tuple[Ints, Ints, npt.NDArray[np.int32]]:
-        """When pods of workloads get a node or lose it: the instants, +1 or -1, and the workload's number."""
+        """The bindings and releases of workload pods: time, +1 or -1, and workload index."""
         up, down = self._holds()
         chosen = np.flatnonzero(up | down)
         owners = self.state.pod_owner[self._pod[chosen]]
@@ -193,16 +195,16 @@ class History:
         return self._time[chosen], np.where(up[chosen], 1, -1), owners
 
     def held(self, weight: npt.NDArray[Any]) -> Steps:
-        """The sum of a weight over the pods that hold a node. weight : [P]"""
+        """Return the sum of a per-pod weight, shape [P], over the bound pods."""
         return self._weighted(weight)
 
     @cached_property
     def ready_nodes(self) -> Steps:
-        """Nodes that are ready and not cordoned."""
+        """The number of nodes that are ready and not cordoned."""
         return self._node_steps(np.ones(self.state.node_count, dtype=np.int64))
 
     def usable(self, resource: int) -> Steps:
-        """What ready nodes have allocatable of a resource."""
+        """Return the ready nodes' total allocatable amount of a resource."""
         return self._node_steps(self.state.allocatable[resource])
 
     def _holds(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
@@ -219,18 +221,18 @@ class History:
         return Steps(self._time[chosen], np.where(up[chosen], 1, -1) * weight[self._pod[chosen]])
 
     def node_counts(self, verb: str) -> Ints:
-        """int64[N]: how often a verb named each node."""
+        """Return int64[N]: the number of journal entries of one event type for each node."""
         return np.bincount(self._node[self._where(verb)], minlength=self.state.node_count)
 
     def node_means(self, resource: int) -> npt.NDArray[np.float64]:
-        """float64[N]: what pods requested on each node, the mean over the run's time."""
+        """Return float64[N]: the time-weighted mean of the pod requests on each node."""
         at_ns, node, change = self._asked(resource)
         area = change.astype(np.float64) * (self.until_ns - at_ns)
         sums = np.bincount(node, weights=area, minlength=self.state.node_count)
         return np.asarray(sums / max(self.until_ns, 1))
 
     def _asked(self, resource: int) -> tuple[Ints, Ints, Ints]:
-        """When pods that hold a node begin to request something or cease to, there, and by how much that changes."""
+        """Return the time, node and amount of each change in the bound pods' requests for a resource."""
         up, down = self._holds()
         chosen = up | down
         at_ns, node, pod = self._time[chosen], self._node[chosen], self._pod[chosen]
@@ -238,7 +240,7 @@ class History:
         resized, growth = self._resizes.pod_rows, self._resizes.growth.get(resource)
         if growth is None or not len(growth):
             return at_ns, node, np.where(up[chosen], 1, -1) * asked[pod]
-        # Pods of workloads hold one node once: they come with what they requested first, and go with the last.
+        # A workload pod is bound only once, so it adds its first request and releases its last.
         first = asked.copy()
         np.subtract.at(first, resized, growth)
         change = np.concatenate([np.where(up[chosen], first[pod], -asked[pod]), growth])
@@ -249,20 +251,20 @@ class History:
 
     @cached_property
     def ready_ns(self) -> Ints:
-        """int64[N]: how long each node was ready."""
+        """int64[N]: the total time that each node was ready."""
         total = np.zeros(self.state.node_count, dtype=np.int64)
         for node, at_ns, now in self._turns():
             total[node] += self.until_ns - at_ns if now else at_ns - self.until_ns
         return total
 
     def _node_steps(self, weight: Ints) -> Steps:
-        """The sum of a weight over nodes that are ready, over time."""
+        """Return the sum of a per-node weight over the ready nodes."""
         turns = self._turns()
         change = [int(weight[node]) if now else -int(weight[node]) for node, _, now in turns]
         return Steps(np.array([at for _, at, _ in turns], dtype=np.int64), np.array(change, dtype=np.int64))
 
     def _turns(self) -> list[tuple[int, int, bool]]:
-        """(node row, instant, whether it is ready from then on), each time that changes."""
+        """Return (node row, time, is ready) for each change in a node's readiness."""
         turns = []
         ready = np.zeros(self.state.node_count, dtype=np.bool_)
         for k in np.flatnonzero(self._where("NODE_ADDED", "NODE_STATE", "NODE_REMOVED")).tolist():
@@ -274,7 +276,7 @@ class History:
         return turns
 
     def _is_ready(self, verb: int, node: int, value: int) -> bool:
-        """Whether an entry leaves its node ready; nodes that came later came ready."""
+        """Return whether a node is ready after a journal entry. Nodes added during the run start ready."""
         if verb == _V["NODE_ADDED"]:
             return node >= len(self._first_states) or int(self._first_states[node]) == _READY
         return verb == _V["NODE_STATE"] and value == _READY

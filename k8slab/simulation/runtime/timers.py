@@ -1,4 +1,4 @@
-"""When something is due for which row: many timers, that come and go in batches."""
+"""Per-row timers that are set and collected in batches."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _LEAST: Final = 64
 
 
 class Timers:
-    """A timer a row, the earliest first and of one instant the lowest row: a compiled heap."""
+    """One timer per row, in a compiled min-heap ordered by time and then by row."""
 
     def __init__(self) -> None:
         self._heap: Ints = np.empty((2, _LEAST), dtype=np.int64)
@@ -25,15 +25,15 @@ class Timers:
 
     @property
     def next_ns(self) -> int | None:
-        """None is due before; one that was cancelled or replaced stays in the heap until its time."""
+        """A lower bound on the next due time. Canceled and replaced timers stay in the heap until their time."""
         return self._heap.item(0) if self._size else None
 
     def extend(self, count: int) -> None:
-        """So many more rows, without a timer."""
+        """Add `count` rows without timers."""
         self._due.extend(count)
 
     def put(self, at_ns: Ints, rows: Ints) -> None:
-        """These are due then, and no longer when they were; int64[n] both. NEVER is no timer."""
+        """Set or replace the timers of the rows. Both arrays are int64[n], and NEVER clears a timer."""
         room, wanted = self._heap.shape[1], self._size + len(rows)
         if wanted > room:
             self._heap = np.concatenate([self._heap, np.empty((2, max(room, wanted - room)), dtype=np.int64)], axis=1)
@@ -41,10 +41,10 @@ class Timers:
         self._size = kernels.timers.put(self._heap, self._size, self._due.view, at_ns, rows)
 
     def cancel(self, rows: Ints) -> None:
-        """These are due never."""
+        """Clear the timers of the rows."""
         self._due.view[rows] = NEVER
 
     def take_before(self, before_ns: int) -> tuple[Ints, Ints]:
-        """int64[n] twice: when and who, in order, of all that are due before an instant; they are gone."""
+        """Remove the timers due before `before_ns`, and return their times and rows, int64[n], in order."""
         self._size, count = kernels.timers.take_before(self._heap, self._size, self._due.view, before_ns, self._taken)
         return self._taken[0, :count].copy(), self._taken[1, :count].copy()

@@ -1,4 +1,4 @@
-"""The world of one run: what the builders of faults, autoscalers and other loops may use."""
+"""The components of one run, shared by the builders of faults, autoscalers and other controllers."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
 
 class JoinWatcher(NamedTuple):
-    """Somebody who has to know of nodes that join.
+    """Callbacks for a component that watches nodes joining the cluster.
 
-    joined  : called with their rows, and when that was; maybe later, though before what it foresaw
-    foresee : row, name, labels and instant of one that may join -> when something first comes of it; that very
-              instant if it can't be told
+    joined  : called with the nodes' rows and join time. The call may be late, but precedes the predicted time
+    predict : takes the row, name, labels and join time of a node. Returns the time of the first resulting event, or
+              the join time if that cannot be predicted
     """
 
     joined: Callable[[Ints, int], None]
@@ -36,12 +36,12 @@ class JoinWatcher(NamedTuple):
 
 @dataclass(eq=False)
 class World:
-    """One run's state, time, chance and loops.
+    """The state, clock, random streams and controllers of one run.
 
-    until_ns : when the run ends; it begins at 0
-    parts    : what one builder leaves for another, by name
-    on_join  : told by whoever adds nodes
-    launch_labels : key -> the values on nodes that an autoscaler can launch
+    until_ns      : end time of the run, which starts at 0
+    parts         : components that builders share, by name
+    on_join       : notified by any controller that adds nodes
+    launch_labels : label key -> the values on nodes that an autoscaler can launch
     """
 
     cluster: Cluster

@@ -1,4 +1,4 @@
-"""Pods come when their time is there: their rows are given at the start, and a cursor runs over their instants."""
+"""The controller that releases preallocated pods at their arrival times."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from k8slab.domain.ports import ClusterStatePort
 
 
 class Arrivals:
-    """Lets pods that have rows already arrive, each at its instant.
+    """Makes pods arrive by moving a cursor over their sorted arrival times.
 
     at_ns    : int64[n], sorted
-    pod_rows : int64[n]
+    pod_rows : int64[n], rows that already exist in the state
     """
 
-    # Asked of each pod, where there is one: who isn't admitted never comes.
+    # Admission control, if enabled. A rejected pod never arrives.
     gate: Admission | None = None
     name = "arrivals"
     rank: int = Rank.ARRIVALS
 
     def __init__(self, state: ClusterStatePort, at_ns: Ints, pod_rows: Ints) -> None:
-        assert (np.diff(at_ns) >= 0).all(), "arrivals aren't sorted"
+        assert (np.diff(at_ns) >= 0).all(), "arrivals are not sorted"
         self._state = state
         self._at = at_ns
         self._rows = pod_rows
@@ -31,12 +31,12 @@ class Arrivals:
         self._next_ns = int(at_ns[0]) if len(at_ns) else None
 
     def ahead(self, before_ns: int) -> tuple[Ints, Ints]:
-        """int64[n] twice: the instants and rows of those who come before an instant and aren't there yet."""
+        """Return the times and rows, int64[n], of the remaining arrivals before `before_ns`."""
         last = self._at.searchsorted(before_ns)
         return self._at[self._next : last], self._rows[self._next : last]
 
     def advance(self, count: int) -> None:
-        """The next so many came; somebody else told the state."""
+        """Move past `count` arrivals that the caller has applied to the state."""
         self._next += count
         self._next_ns = int(self._at[self._next]) if self._next < len(self._at) else None
 

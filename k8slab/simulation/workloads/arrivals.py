@@ -1,4 +1,4 @@
-"""When pods arrive: processes in time, drawn as sorted arrays of instants."""
+"""Arrival processes, which draw pod arrival times as sorted arrays."""
 
 from __future__ import annotations
 
@@ -19,15 +19,34 @@ DAY_NS: Final = 86_400 * SECOND_NS
 
 
 class ArrivalProcess(Protocol):
-    """Instants at random."""
+    """A process that generates arrival times."""
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
-        """int64[]: the instants in [0, until_ns), sorted."""
+        """Draw the arrival times of a run.
+
+        Parameters
+        ----------
+        until_ns : int
+            The end of the run, in nanoseconds.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64
+            Sorted times in [0, until_ns).
+        """
 
 
 @dataclass(frozen=True)
 class Poisson:
-    """Arrivals that know nothing of each other, at a steady rate. every : the mean time between two"""
+    """A Poisson process: independent arrivals at a constant rate.
+
+    Parameters
+    ----------
+    every : str or float
+        The mean time between arrivals, such as "5s", or a number of seconds.
+    """
 
     every: Span
 
@@ -35,15 +54,39 @@ class Poisson:
         duration_ns(self.every, "Poisson, every", least_ns=1)
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
-        """int64[]"""
+        """Draw the arrival times of a run.
+
+        Parameters
+        ----------
+        until_ns : int
+            The end of the run, in nanoseconds.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64
+            Sorted times in [0, until_ns).
+        """
         return _uniform(until_ns / duration_ns(self.every), until_ns, rng)
 
 
 @dataclass(frozen=True)
 class Diurnal:
-    """A Poisson process whose rate swings as a cosine: highest at `peak` of each period, mean 1 / `every`.
+    """A Poisson process whose rate follows a cosine, by default over one day.
 
-    swing : from 0, none, to 1, where nothing arrives at the lowest point
+    Durations are strings such as "5s", or numbers of seconds.
+
+    Parameters
+    ----------
+    every : str or float
+        The mean time between arrivals, over a full period.
+    swing : float, default 0.5
+        The amplitude relative to the mean rate, from 0 (constant) to 1 (no arrivals at the trough).
+    peak : str or float, default "14h"
+        The time of the highest rate within each period.
+    period : str or float, default "24h"
+        The length of one cycle.
     """
 
     every: Span
@@ -56,12 +99,25 @@ class Diurnal:
         duration_ns(self.peak, "Diurnal, peak")
         duration_ns(self.period, "Diurnal, period", least_ns=1)
         if not 0 <= self.swing <= 1:
-            raise InputError(f"Diurnal: swing={self.swing!r}; wanted a number from 0 to 1")
+            raise InputError(f"Diurnal: swing={self.swing!r}; expected a number from 0 to 1")
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
-        """int64[]"""
+        """Draw the arrival times of a run.
+
+        Parameters
+        ----------
+        until_ns : int
+            The end of the run, in nanoseconds.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64
+            Sorted times in [0, until_ns).
+        """
         peak, period = duration_ns(self.peak), duration_ns(self.period)
-        # Thinning (Lewis and Shedler 1979): draw at the highest rate, keep each by the rate of its instant.
+        # Thinning (Lewis and Shedler 1979): draw at the peak rate, and keep each arrival in proportion to its rate.
         drawn = _uniform(until_ns / duration_ns(self.every) * (1 + self.swing), until_ns, rng)
         rate = 1 + self.swing * np.cos(2 * np.pi * ((drawn - peak) % period) / period)
         return drawn[rng.random(len(drawn)) * (1 + self.swing) < rate]
@@ -69,10 +125,20 @@ class Diurnal:
 
 @dataclass(frozen=True)
 class Bursts:
-    """Quiet and bursts by turns, each of exponential length; Poisson within, faster in a burst (a two-state MMPP).
+    """A two-state Markov-modulated Poisson process that alternates between quiet periods and bursts.
 
-    every, burst_every : mean time between arrivals in quiet, and in a burst
-    quiet, burst       : mean length of each
+    The lengths of both are exponentially distributed. Durations are strings such as "5s", or numbers of seconds.
+
+    Parameters
+    ----------
+    every : str or float
+        The mean time between arrivals in a quiet period.
+    burst_every : str or float
+        The mean time between arrivals in a burst.
+    quiet : str or float, default "50m"
+        The mean length of a quiet period.
+    burst : str or float, default "10m"
+        The mean length of a burst.
     """
 
     every: Span
@@ -85,7 +151,20 @@ class Bursts:
             duration_ns(getattr(self, name), f"Bursts, {name}", least_ns=1)
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
-        """int64[]"""
+        """Draw the arrival times of a run.
+
+        Parameters
+        ----------
+        until_ns : int
+            The end of the run, in nanoseconds.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64
+            Sorted times in [0, until_ns).
+        """
         means = duration_ns(self.quiet), duration_ns(self.burst)
         gaps = duration_ns(self.every), duration_ns(self.burst_every)
         cycles = until_ns / sum(means)
@@ -101,7 +180,13 @@ class Bursts:
 
 @dataclass(frozen=True, eq=False)
 class Replay:
-    """The instants that were recorded. at_ns : int64[], any order; those of the run's length count"""
+    """Recorded arrival times.
+
+    Parameters
+    ----------
+    at_ns : array_like of int
+        Nanoseconds since the start of the run, in any order. Times at or after the end of the run are ignored.
+    """
 
     at_ns: npt.ArrayLike
     _sorted: Ints = field(init=False, repr=False)
@@ -109,11 +194,24 @@ class Replay:
     def __post_init__(self) -> None:
         times = np.sort(np.asarray(self.at_ns, dtype=np.int64))
         if len(times) and times[0] < 0:
-            raise InputError(f"Replay: at_ns holds {times[0]:,}; wanted 0 or more, the run's beginning")
+            raise InputError(f"Replay: at_ns contains {times[0]:,}; expected 0 (the start of the run) or more")
         object.__setattr__(self, "_sorted", times)
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
-        """int64[]"""
+        """Return the recorded times that fall within a run.
+
+        Parameters
+        ----------
+        until_ns : int
+            The end of the run, in nanoseconds.
+        rng : numpy.random.Generator
+            Unused.
+
+        Returns
+        -------
+        ndarray of int64
+            Sorted times in [0, until_ns).
+        """
         return self._sorted[: np.searchsorted(self._sorted, until_ns)]
 
 
@@ -121,6 +219,6 @@ ARRIVALS: Final = {"poisson": Poisson, "diurnal": Diurnal, "bursts": Bursts}
 
 
 def _uniform(mean: float, until_ns: int, rng: np.random.Generator) -> Ints:
-    """A Poisson number of instants, alike over the whole time."""
+    """Draw a Poisson-distributed number of times, uniformly over [0, until_ns), and sort them."""
     PODS.check(mean, "expected arrivals (until / every)")
     return np.sort(rng.integers(0, max(until_ns, 1), size=int(rng.poisson(mean)) if until_ns > 0 else 0))

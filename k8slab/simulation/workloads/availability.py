@@ -1,4 +1,4 @@
-"""How many pods of each workload were ready, and how many really served, at every instant of a run."""
+"""Compute how many pods of each workload were ready, and how many actually served, over the course of a run."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _ENDS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED", "LEAVING")
 
 
 class Spells(NamedTuple):
-    """The times at which pods were ready on a node, by the journal.
+    """The intervals in which pods were ready on a node, according to the journal.
 
-    pod_rows, node_rows, start_ns, end_ns : int64[S]; end is above start
+    pod_rows, node_rows, start_ns, end_ns : int64[S], with end_ns > start_ns
     """
 
     pod_rows: Ints
@@ -31,10 +31,10 @@ class Spells(NamedTuple):
 
 
 class Steps(NamedTuple):
-    """A number that changes.
+    """A count over time, which is 0 before the first entry.
 
-    at_ns : int64[K], ascending, each once
-    value : int64[K] from then on; 0 before the first
+    at_ns : int64[K]  strictly ascending
+    value : int64[K]  the count from that time on
     """
 
     at_ns: Ints
@@ -42,7 +42,7 @@ class Steps(NamedTuple):
 
 
 def ready_spells(world: World) -> Spells:
-    """Each time that a pod was ready: one that is told to leave isn't, whatever it still does."""
+    """Return the intervals in which pods were ready. A terminating pod is not ready."""
     journal = world.state.journal.columns()
     chosen = np.isin(journal["verb"], [_V[verb] for verb in (*_BEGINS, *_ENDS)])
     pod, verb = journal["pod_row"][chosen], journal["verb"][chosen]
@@ -50,7 +50,7 @@ def ready_spells(world: World) -> Spells:
     order = np.argsort(pod, kind="stable")
     pod, verb, time, value, node = (column[order] for column in (pod, verb, time, value, node))
     ready = _ready_from(world, pod, verb, time, value)
-    # Until the pod's next entry, whatever that says.
+    # An interval lasts until the pod's next journal entry.
     ends = np.where(np.append(pod[1:] == pod[:-1], False), np.append(time[1:], 0), world.clock.now())
     on = _last(node, verb == _V["BOUND"])
     gone = _gone(verb, value, pod)
@@ -70,13 +70,13 @@ def _ready_from(world: World, pod: Ints, verb: Ints, time: Ints, value: Ints) ->
 
 
 def _last(values: Ints, where: np.ndarray) -> Ints:
-    """At each place the value at the last place before or at it where `where` holds."""
+    """Forward-fill the values at the positions where `where` is true."""
     place = np.maximum.accumulate(np.where(where, np.arange(len(values)), -1))
     return np.where(place >= 0, values[place], -1)
 
 
 def _gone(verb: Ints, value: Ints, pod: Ints) -> np.ndarray:
-    """Whether a pod was told to leave before an entry, and not bound since."""
+    """Return, for each entry, whether the pod has started terminating and has not been bound since."""
     told = (verb == _V["LEAVING"]) & (value != 0)
     places = np.arange(len(pod))
     first = np.maximum.accumulate(np.where(np.append(True, pod[1:] != pod[:-1])[: len(pod)], places, -1))
@@ -86,7 +86,7 @@ def _gone(verb: Ints, value: Ints, pod: Ints) -> np.ndarray:
 
 
 def serving_spells(world: World, spells: Spells) -> Spells:
-    """The same without the times at which their node was down, though nobody may have known."""
+    """Remove the times at which a pod's node was down, whether or not the outage was detected."""
     if "node_faults" not in world.parts:
         return spells
     for node, start, end in zip(*(column.tolist() for column in world.parts["node_faults"].down), strict=True):
@@ -94,7 +94,7 @@ def serving_spells(world: World, spells: Spells) -> Spells:
         struck = _take(spells, hit)
         before = _take(struck._replace(end_ns=np.minimum(struck.end_ns, start)), struck.start_ns < start)
         after = _take(struck._replace(start_ns=np.maximum(struck.start_ns, end)), struck.end_ns > end)
-        # What is left of them may be struck again by a later outage.
+        # A later outage may split the remaining pieces again.
         pieces = zip(_take(spells, ~hit), before, after, strict=True)
         spells = Spells(*(np.concatenate(columns) for columns in pieces))
     return spells
@@ -105,12 +105,12 @@ def _take(spells: Spells, which: np.ndarray) -> Spells:
 
 
 def workload_steps(world: World, spells: Spells, owner: int) -> Steps:
-    """How many pods of a workload these spells count, over time."""
+    """Return the number of a workload's pods that the intervals cover, over time."""
     mine = world.state.pod_owner[spells.pod_rows] == owner
     at = np.concatenate([spells.start_ns[mine], spells.end_ns[mine]])
     change = np.repeat([1, -1], int(mine.sum()))
     instants, where = np.unique(at, return_inverse=True)
     value = np.cumsum(np.bincount(where, weights=change, minlength=len(instants))).astype(np.int64)
-    # What lasts until the run's end doesn't end with it.
+    # Intervals that last until the end of the run do not decrease the count.
     lived = instants < world.clock.now()
     return Steps(instants[lived], value[lived])

@@ -1,4 +1,4 @@
-"""The kubelets of a simulated cluster: they end each pod when its time to run is over."""
+"""The simulated kubelets, which finish each pod at the end of its lifetime."""
 
 from __future__ import annotations
 
@@ -18,15 +18,17 @@ from k8slab.simulation.runtime.timers import Timers
 from k8slab.state.tables import Column
 
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
-# When something happens to a container, its pod's row, and when it started.
+# A predicted container fault: its time, the pod row and the container's start time.
 Strike = tuple[int, int, int]
 
 
 class Starts(NamedTuple):
-    """Containers that start: int64[n] the first three, no row twice.
+    """A batch of container starts, with unique pod rows.
 
-    end_ns : when they would end by themselves, or NEVER
-    again  : the places of those that were started before; before : how often, of these
+    pod_rows, start_ns : int64[n]
+    end_ns       : int64[n]  the time of normal completion, or NEVER
+    restarted    : int64[k]  indices of the pods that have started before
+    prior_starts : int64[k]  the number of their earlier starts
     """
 
     pod_rows: Ints
@@ -37,9 +39,9 @@ class Starts(NamedTuple):
 
 
 class Kubelets:
-    """A pod runs from its binding, or its last restart, for its lifetime; then it has succeeded.
+    """Runs each pod for its lifetime, counted from its binding or last restart, then marks it as succeeded.
 
-    On a node that is down nothing ends, nor becomes ready: its pods are lost, though nobody was told.
+    On a node that is down, pods neither finish nor become ready. They are lost, but the control plane is not notified.
     """
 
     name = "kubelets"
@@ -51,21 +53,21 @@ class Kubelets:
         self._timers = Timers()
         self._is_down = Column(np.bool_)
         self._any_down = False
-        # How often nodes went down or came back.
+        # The number of times that nodes went down or recovered.
         self.turns = 0
         self._watchers: list[Callable[[Starts], None]] = []
         self._foresees: list[Callable[[Starts], list[Strike]] | None] = []
         self._begun = Column(np.int64)
-        # Pods whose next start may concern a watcher: of most it is foreseen, all at once, that their first doesn't.
+        # Pods whose next start may matter to a watcher. One batch prediction rules out the first start of most pods.
         self._at_risk = Column(np.bool_, fill=True)
         self._is_foreseen = False
         self._seen = state.version
         self._grow()  # for the pods that the cluster starts with
 
-    # -- what others say ------------------------------------------------------------
+    # -- calls from other controllers -----------------------------------------------
 
     def set_lifetime(self, pod_rows: Ints, lifetime_ns: Ints) -> None:
-        """How long these pods run each time they are started; NEVER, as for all others, for on and on."""
+        """Set how long pods run after each start. The default, NEVER, means indefinitely."""
         self._grow()
         self._lifetime.view[pod_rows] = lifetime_ns
         self._at_risk.view[pod_rows] = True
@@ -75,18 +77,20 @@ class Kubelets:
         watcher: Callable[[Starts], None],
         foresee: Callable[[Starts], list[Strike]] | None = None,
     ) -> None:
-        """Call this when containers start.
+        """Register `watcher` to be called when containers start.
 
-        foresee : of the same, for pods that have yet to start (a workload's may be left out): what it would make
-                  happen to them, so long after their start whenever that is; it changes nothing. The watcher may not
-                  hear of those of which it foresaw nothing. Without it nobody can look ahead over starts
+        `predict` takes pods that have not started yet, and returns the faults that the watcher would schedule for them.
+        It may omit workload pods. It must have no side effects, and a fault's delay after the start must not depend on
+        the start time. The watcher might not be called for pods without predicted faults.
+
+        A watcher without `predict` disables fast-forwarding.
         """
         self._watchers.append(watcher)
         self._foresees.append(foresee)
         self._at_risk.view[:], self._is_foreseen = True, False
 
     def halt(self, node_rows: Ints, now_ns: int) -> None:
-        """These nodes are down: what runs there stops, and doesn't end."""
+        """Mark nodes as down. Their pods stop running without finishing."""
         self._catch_up()
         self._mark(node_rows, True)
         pods = self._state.pods_on(node_rows)
@@ -95,19 +99,19 @@ class Kubelets:
         self._never_ready(pods[(ready_ns > now_ns) & (ready_ns < NEVER)])
 
     def resume(self, node_rows: Ints, now_ns: int) -> None:
-        """These nodes are up again: the containers of the pods that still are theirs start anew."""
+        """Mark nodes as up, and restart the containers of the pods that are still bound to them."""
         self._mark(node_rows, False)
         pods = self._state.pods_on(node_rows)
         if len(pods):
             self._state.restart(pods, now_ns)
 
     def stop(self, pod_rows: Ints, now_ns: int) -> None:
-        """These pods' containers ended before their time: they run for their lifetime anew when they are restarted."""
+        """Record that containers exited early. After a restart, they run for their full lifetime."""
         self._catch_up()
         self._timers.cancel(pod_rows)
 
     def down(self, node_rows: npt.NDArray[Any]) -> npt.NDArray[np.bool_]:
-        """bool[n]: which of these nodes are down; none where there is no node."""
+        """Return bool[n]: the nodes that are down. A negative row gives False."""
         if not self._any_down:
             return np.zeros(np.shape(node_rows), dtype=np.bool_)
         self._know_nodes()
@@ -126,24 +130,27 @@ class Kubelets:
 
     @property
     def watched(self) -> bool:
-        """Whether somebody wants to know of containers that start."""
+        """Whether any watcher of container starts is registered."""
         return bool(self._watchers)
 
     @property
     def foreseeable(self) -> bool:
-        """Whether it can be told ahead what comes of containers that start."""
+        """Whether every watcher can predict its faults."""
         return None not in self._foresees
 
-    # -- for whoever lives through many instants at once ----------------------------------
+    # -- fast-forward support -------------------------------------------------------------
 
     def lifetime(self, pod_rows: Ints) -> Ints:
-        """int64[n]: how long these pods run each time they are started."""
+        """Return int64[n]: how long the pods run after each start."""
         self._grow()
         return np.asarray(self._lifetime.view[pod_rows])
 
     def take_before(self, before_ns: int) -> tuple[tuple[Ints, Ints], int]:
-        """((when, who) of the next that end, and the instant before which that is all): no pod of a workload is among
-        them, as its end concerns others. They are this loop's no longer."""
+        """Remove the next completions, and return ((times, rows), exclusive end time of the batch).
+
+        The batch ends before the first completion of a workload pod, because that affects other controllers. The caller
+        must finish the pods or return them with `put_back`.
+        """
         at_ns, pods = self._timers.take_before(before_ns)
         (owned,) = (self._state.pod_owner[pods] >= 0).nonzero()
         if len(owned):
@@ -154,7 +161,7 @@ class Kubelets:
         return (at_ns, pods), before_ns
 
     def foreseen(self, pod_rows: Ints, start_ns: Ints | int) -> int:
-        """When something first happens to one of these pods, that start then, before it ends; NEVER if nothing does."""
+        """Return the time of the first fault if the pods start at `start_ns`, or NEVER if all finish normally."""
         if not len(pod_rows):
             return NEVER
         self._grow()
@@ -174,7 +181,7 @@ class Kubelets:
         return [strike for foresee in self._foresees if foresee is not None for strike in foresee(starts)]
 
     def started(self, pod_rows: Ints, start_ns: Ints) -> None:
-        """These pods' containers started then; those that still run end when their time is over."""
+        """Record container starts, and set completion timers for the pods that are still running."""
         end_ns = np.empty_like(start_ns)
         kernels.timers.ends_of(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
         self._timers.put(end_ns, pod_rows)
@@ -194,19 +201,19 @@ class Kubelets:
         return Starts(pod_rows, start_ns, end_ns, again, before[again])
 
     def put_back(self, at_ns: Ints, pod_rows: Ints) -> None:
-        """These pods, which were taken, end then."""
+        """Restore completion timers that `take_before` removed."""
         self._timers.put(at_ns, pod_rows)
 
     def passed_over(self) -> None:
-        """What the state tells up to now was minded by somebody else."""
+        """Mark the journal as read, because the caller has handled the unread entries."""
         self._seen = self._state.version
 
     @property
     def nodes_down(self) -> npt.NDArray[np.bool_]:
-        """bool[n]: which nodes are down, as far as any ever was."""
+        """bool[n]: the nodes that are down. Rows beyond n are up."""
         return self._is_down.view
 
-    # -- the loop -----------------------------------------------------------------------
+    # -- controller interface -----------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._state.version != self._seen:

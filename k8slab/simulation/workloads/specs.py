@@ -1,4 +1,4 @@
-"""What runs in a simulated cluster: streams of pods that come and go, and workloads that are kept at a number."""
+"""Specifications of simulated workloads: pod streams, Deployments, StatefulSets, Jobs and DaemonSets."""
 
 from __future__ import annotations
 
@@ -25,13 +25,27 @@ from k8slab.validation import check_integer
 
 @dataclass(frozen=True)
 class PodStream:
-    """Bare pods that arrive by a process and run for a time.
+    """A stream of bare pods that arrive over time and run for a limited duration.
 
-    pods      : a Workload, each of whose pods is as likely the shape of the next that arrives
-    arrivals  : Poisson, Diurnal, Bursts or Replay
-    lifetimes : how long each runs, from the instant it is bound: a distribution, or a time span
-    startup   : how long until it is ready after that
-    usage     : what it uses of its request
+    Parameters
+    ----------
+    name : str
+        A unique name, which is also the prefix of the pod names.
+    pods : Workload
+        The pod shapes. Each arrival copies one, chosen uniformly at random.
+    arrivals : Poisson, Diurnal, Bursts or Replay
+        The arrival process.
+    lifetimes : Distribution, str or float
+        How long each pod runs after binding: a distribution, a duration such as "10m", or seconds.
+    startup : str or float, default 0
+        The time from binding to readiness, as a duration or in seconds.
+    usage : Usage, default Usage()
+        The fraction of its requests that a pod uses.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid.
     """
 
     name: str
@@ -44,28 +58,16 @@ class PodStream:
     def __post_init__(self) -> None:
         if not hasattr(self.arrivals, "times"):
             wanted = "Poisson('5s'), Diurnal, Bursts or Replay"
-            raise InputError(f"stream {self.name!r}: arrivals={self.arrivals!r}; wanted {wanted}")
+            raise InputError(f"stream {self.name!r}: arrivals={self.arrivals!r}; expected {wanted}")
         as_distribution(self.lifetimes)
         duration_ns(self.startup, f"stream {self.name!r}: startup")
         if not len(self.pods):
-            raise InputError(f"stream {self.name!r}: pods is an empty workload; wanted shapes to draw from")
+            raise InputError(f"stream {self.name!r}: pods is an empty workload; expected at least one pod shape")
 
 
 @dataclass(frozen=True)
 class _Template:
-    """What the pods of a workload are like.
-
-    requests    : {"cpu": "500m", "memory": "1Gi"}. Where cpu or memory is missing, scores take it for 100m and 200Mi
-                  as in Kubernetes; 0 is 0
-    tolerations : as ("dedicated=gpu:NoSchedule", "spot")
-    priority    : a whole number, the higher the sooner
-    startup     : how long until a container is ready after its start
-    usage       : what a pod uses of its request
-    spec        : what else says where it may run, in a manifest's words: nodeSelector, affinity,
-                  topologySpreadConstraints; preemptionPolicy and schedulerName
-
-    Raises InputError that names the workload, the key and the value.
-    """
+    """The pod template fields that all workload kinds share. See `Deployment` for their descriptions."""
 
     name: str
     requests: Mapping[str, Quantity]
@@ -80,16 +82,16 @@ class _Template:
     def __post_init__(self) -> None:
         for key in ("name", "namespace"):
             if not isinstance(getattr(self, key), str) or not getattr(self, key):
-                raise InputError(f"{self}: {key}={describe(getattr(self, key))}; wanted a text")
+                raise InputError(f"{self}: {key}={describe(getattr(self, key))}; expected a string")
         for key in ("requests", "labels", "spec"):
             if not isinstance(getattr(self, key), Mapping):
-                raise InputError(f"{self}: {key} is {describe_type(getattr(self, key))}; wanted keys and values")
+                raise InputError(f"{self}: {key} is {describe_type(getattr(self, key))}; expected a mapping")
         for name, quantity in self.requests.items():
             if amount(name, quantity, f"{self}: requests, {name}") < 0:
                 raise InputError(f"{self}: requests, {name}={quantity!r} is negative")
         for name, value in self.labels.items():
             if not isinstance(value, str):
-                raise InputError(f"{self}: label {name}={describe(value)}; wanted a text")
+                raise InputError(f"{self}: label {name}={describe(value)}; expected a string")
         self._check_tolerations()
         check_integer(self.priority, f"{self}: priority", -(2**31))
         duration_ns(self.startup, f"{self}: startup")
@@ -103,7 +105,7 @@ class _Template:
         return {**self.labels, **({SCHEDULER_NAME: scheduler} if scheduler else {})}
 
     def pod_spec(self) -> PodSpec:
-        """What a scheduler reads of `spec`, and what it assumes of requests that are missing."""
+        """Return the scheduling constraints from `spec`, and the defaults for missing requests."""
         metadata = {"name": self.name, "namespace": self.namespace, "labels": dict(self.labels)}
         spec = {key: value for key, value in self.spec.items() if key != "schedulerName"}
         try:
@@ -122,18 +124,49 @@ class _Template:
             except ValueError:
                 fine = False
             if not fine:
-                raise InputError(f'{self}: tolerations, {text!r}; wanted texts as "key=value:Effect", "key" or "*"')
+                raise InputError(
+                    f'{self}: tolerations, {text!r}; expected strings such as "key=value:Effect", "key" or "*"'
+                )
 
 
 @dataclass(frozen=True)
 class Deployment(_Template):
-    """A number of equal pods that serve for ever; one that is lost is made anew.
+    """A set of identical long-running pods. Lost pods are replaced.
 
-    As a ReplicaSet's they are spread softly over hosts and zones by kube-scheduler's defaults, unless `spec` has
-    topologySpreadConstraints of their own.
+    As for a ReplicaSet, kube-scheduler's default soft spread over nodes and zones applies, unless `spec` has
+    topologySpreadConstraints.
 
-    replicas : how many, until an autoscaler says otherwise
-    load     : work that is shared evenly among those that are ready, in place of `usage`'s cpu
+    Parameters
+    ----------
+    name : str
+        A unique workload name, which is also the prefix of the pod names.
+    requests : mapping of str to quantity
+        The requests of each pod, such as ``{"cpu": "500m", "memory": "1Gi"}``. As in Kubernetes, scoring assumes 100m
+        for a missing CPU request and 200Mi for a missing memory request. An explicit 0 stays 0.
+    namespace : str, default "default"
+        The namespace of the pods.
+    labels : mapping of str to str, optional
+        The labels of the pods.
+    tolerations : tuple of str, optional
+        Tolerations such as ``("dedicated=gpu:NoSchedule", "spot")``.
+    priority : int, default 0
+        The pod priority. Higher values are scheduled first.
+    startup : str or float, default 0
+        The time from container start to readiness, as a duration such as "30s" or in seconds.
+    usage : Usage, default Usage()
+        The fraction of its requests that a pod uses.
+    spec : mapping, optional
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
+        schedulerName.
+    replicas : int, default 1
+        The initial number of pods. An autoscaler may change it.
+    load : Load, optional
+        CPU demand that the ready pods share equally. It replaces the CPU fraction in `usage`.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the workload, the key and the value.
     """
 
     replicas: int = 1
@@ -145,19 +178,48 @@ class Deployment(_Template):
         REPLICAS.check(self.replicas, str(self))
 
 
-# Each takes a round of the loops in one instant, of which there are a thousand.
+# Each ordered pod takes one calendar round, and a time step allows 1,000 rounds.
 MOST_AT_ONCE: Final = 300
 
 
 @dataclass(frozen=True)
 class StatefulSet(_Template):
-    """Pods with names that stay, NAME-0 to NAME-(replicas - 1): one that is lost comes back under its name.
+    """Pods with stable names, NAME-0 to NAME-(replicas - 1). A lost pod is recreated under its name.
 
-    They are made in order, each when those before it are ready; one on a node that is lost is replaced only
-    when it is known to be gone, as two of one name must never run.
+    Pods are created in order, each once its predecessors are ready. A pod on a lost node is replaced only after it is
+    deleted, because two pods with the same name must never run at once.
 
-    replicas : how many
-    parallel : podManagementPolicy Parallel: they don't wait for one another
+    Parameters
+    ----------
+    name : str
+        A unique workload name, which is also the prefix of the pod names.
+    requests : mapping of str to quantity
+        The requests of each pod, such as ``{"cpu": "500m", "memory": "1Gi"}``. As in Kubernetes, scoring assumes 100m
+        for a missing CPU request and 200Mi for a missing memory request. An explicit 0 stays 0.
+    namespace : str, default "default"
+        The namespace of the pods.
+    labels : mapping of str to str, optional
+        The labels of the pods.
+    tolerations : tuple of str, optional
+        Tolerations such as ``("dedicated=gpu:NoSchedule", "spot")``.
+    priority : int, default 0
+        The pod priority. Higher values are scheduled first.
+    startup : str or float, default 0
+        The time from container start to readiness, as a duration such as "30s" or in seconds.
+    usage : Usage, default Usage()
+        The fraction of its requests that a pod uses.
+    spec : mapping, optional
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
+        schedulerName.
+    replicas : int, default 1
+        The number of pods. More than 300 require `parallel` or a `startup` above 0.
+    parallel : bool, default False
+        Use podManagementPolicy Parallel, so that pods do not wait for each other.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the workload, the key and the value.
     """
 
     replicas: int = 1
@@ -168,21 +230,55 @@ class StatefulSet(_Template):
         check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
         if not isinstance(self.parallel, bool):
-            raise InputError(f"{self}: parallel={self.parallel!r}; wanted true or false")
+            raise InputError(f"{self}: parallel={self.parallel!r}; expected true or false")
         if self.replicas > MOST_AT_ONCE and not self.parallel and not duration_ns(self.startup):
             raise InputError(
-                f"{self}: {self.replicas:,} replicas in turn that all are ready at once; wanted a startup above 0, "
-                f"parallel=True, or {MOST_AT_ONCE} replicas at most"
+                f"{self}: {self.replicas:,} ordered replicas would start in one time step; set startup above 0, "
+                f"parallel=True, or at most {MOST_AT_ONCE} replicas"
             )
 
 
 @dataclass(frozen=True)
 class Job(_Template):
-    """Pods that run to an end: so many must succeed, so many at a time.
+    """Pods that run to completion.
 
-    at            : when it starts
-    durations     : how long each pod runs
-    backoff_limit : so many pods may fail, or be told to go, before the job does
+    Parameters
+    ----------
+    name : str
+        A unique workload name, which is also the prefix of the pod names.
+    requests : mapping of str to quantity
+        The requests of each pod, such as ``{"cpu": "500m", "memory": "1Gi"}``. As in Kubernetes, scoring assumes 100m
+        for a missing CPU request and 200Mi for a missing memory request. An explicit 0 stays 0.
+    namespace : str, default "default"
+        The namespace of the pods.
+    labels : mapping of str to str, optional
+        The labels of the pods.
+    tolerations : tuple of str, optional
+        Tolerations such as ``("dedicated=gpu:NoSchedule", "spot")``.
+    priority : int, default 0
+        The pod priority. Higher values are scheduled first.
+    startup : str or float, default 0
+        The time from container start to readiness, as a duration such as "30s" or in seconds.
+    usage : Usage, default Usage()
+        The fraction of its requests that a pod uses.
+    spec : mapping, optional
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
+        schedulerName.
+    completions : int, default 1
+        The number of pods that must succeed.
+    parallelism : int, default 1
+        The maximum number of pods that run at once.
+    at : str or float, default 0
+        The start time, as a duration or in seconds.
+    durations : Distribution, str or float, default "10m"
+        How long each pod runs.
+    backoff_limit : int, default 6
+        The number of pods that may fail or be terminated before the Job fails.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the workload, the key and the value.
     """
 
     completions: int = 1
@@ -203,13 +299,42 @@ class Job(_Template):
 
 @dataclass(frozen=True)
 class DaemonSet(_Template):
-    """A pod on every node whose taints it tolerates, whatever state the node is in; put there by its own controller,
-    where there is room."""
+    """One pod on every node whose taints it tolerates, regardless of the node's state.
+
+    The workload controller binds the pods itself, on nodes that have enough free capacity.
+
+    Parameters
+    ----------
+    name : str
+        A unique workload name, which is also the prefix of the pod names.
+    requests : mapping of str to quantity
+        The requests of each pod, such as ``{"cpu": "500m", "memory": "1Gi"}``. As in Kubernetes, scoring assumes 100m
+        for a missing CPU request and 200Mi for a missing memory request. An explicit 0 stays 0.
+    namespace : str, default "default"
+        The namespace of the pods.
+    labels : mapping of str to str, optional
+        The labels of the pods.
+    tolerations : tuple of str, optional
+        Tolerations such as ``("dedicated=gpu:NoSchedule", "spot")``.
+    priority : int, default 0
+        The pod priority. Higher values are scheduled first.
+    startup : str or float, default 0
+        The time from container start to readiness, as a duration such as "30s" or in seconds.
+    usage : Usage, default Usage()
+        The fraction of its requests that a pod uses.
+    spec : mapping, optional
+        Not supported. Must be empty.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid. The message names the workload, the key and the value.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.spec:
-            raise InputError(f"{self}: spec is given; a daemon set has a pod on every node here, wanted none")
+            raise InputError(f"{self}: spec is not supported, because a DaemonSet runs on every node; remove it")
 
 
 Part = Workload | PodStream | Deployment | StatefulSet | Job | DaemonSet

@@ -1,4 +1,4 @@
-"""What pods use, against what they request: by arithmetic, for any pod at any instant."""
+"""The resource usage of simulated pods, computed in closed form for any pod and time."""
 
 from __future__ import annotations
 
@@ -25,10 +25,19 @@ _PPM: Final = 1_000_000
 
 @dataclass(frozen=True)
 class Usage:
-    """Which part of its request a pod uses: the one that its workload describes, whatever was recommended since.
+    """The fraction of its requests that a pod uses.
 
-    cpu, memory : the mean over pods; above 1 is more than requested
-    spread      : each pod keeps a factor of its own, log-normal with this sigma and mean 1; 0 for none
+    The fraction applies to the requests in the workload's pod template, even if a vertical autoscaler has resized the
+    pod.
+
+    Parameters
+    ----------
+    cpu : float, default 0.6
+        The mean fraction of the CPU request. Values above 1 exceed the request.
+    memory : float, default 0.8
+        The mean fraction of the memory request. Values above 1 exceed the request.
+    spread : float, default 0.0
+        The sigma of a constant log-normal factor, with mean 1, that is drawn for each pod. 0 makes all pods equal.
     """
 
     cpu: float = 0.6
@@ -39,10 +48,25 @@ class Usage:
         for name in ("cpu", "memory", "spread"):
             value = getattr(self, name)
             if not (isinstance(value, Real) and math.isfinite(value) and float(value) >= 0):
-                raise InputError(f"usage: {name}={value!r}; wanted a number, 0 or more")
+                raise InputError(f"usage: {name}={value!r}; expected a number of 0 or more")
 
     def draw(self, resource: str, count: int, rng: np.random.Generator) -> Ints:
-        """int64[count]: millionths of the request that each of so many pods uses."""
+        """Draw the usage of one resource for a number of pods.
+
+        Parameters
+        ----------
+        resource : str
+            The resource name. Resources other than CPU and memory have a mean fraction of 1.
+        count : int
+            The number of pods.
+        rng : numpy.random.Generator
+            The random number generator.
+
+        Returns
+        -------
+        ndarray of int64, shape (count,)
+            Each pod's usage, in millionths of its request.
+        """
         mean = {CPU: self.cpu, MEMORY: self.memory}.get(resource, 1.0)
         if not self.spread:
             return np.full(count, round(mean * _PPM), dtype=np.int64)
@@ -52,9 +76,18 @@ class Usage:
 
 @dataclass(frozen=True)
 class Load:
-    """Work in cores that a deployment's ready pods share: a mean that swings as a cosine over the day.
+    """CPU demand that a Deployment's ready pods share equally, and that follows a cosine over time.
 
-    swing : from 0, none, to 1, where it falls to nothing at the lowest point
+    Parameters
+    ----------
+    cpu : str or float
+        The mean total demand, in cores or as a quantity such as "500m".
+    swing : float, default 0.0
+        The amplitude relative to the mean, from 0 (constant) to 1 (zero at the trough).
+    peak : str or float, default "14h"
+        The time of the peak within each period, as a duration or in seconds.
+    period : str or float, default "24h"
+        The length of one cycle, as a duration or in seconds.
     """
 
     cpu: Quantity
@@ -68,20 +101,31 @@ class Load:
         duration_ns(self.peak, "load, peak")
         duration_ns(self.period, "load, period", least_ns=1)
         if not 0 <= self.swing <= 1:
-            raise InputError(f"load: swing={self.swing!r}; wanted a number from 0 to 1")
+            raise InputError(f"load: swing={self.swing!r}; expected a number from 0 to 1")
 
     def at(self, at_ns: Ints) -> Ints:
-        """int64[n]: milli-CPU at these instants."""
+        """Return the total demand at the given times.
+
+        Parameters
+        ----------
+        at_ns : ndarray of int64, shape (n,)
+            Times in nanoseconds.
+
+        Returns
+        -------
+        ndarray of int64, shape (n,)
+            The demand in mCPU.
+        """
         turn = 2 * np.pi * ((at_ns - duration_ns(self.peak)) % duration_ns(self.period)) / duration_ns(self.period)
         return np.rint(cpu_milli(self.cpu) * (1 + self.swing * np.cos(turn))).astype(np.int64)
 
 
 class PodUsage:
-    """What every pod of a run uses now: its own share of its request, or its part of its deployment's load.
+    """The usage of every pod in a run: a fraction of its request, or its share of its Deployment's load.
 
-    The request is the one that its workload describes: a pod that is given more doesn't need more.
-    A pod whose containers don't run uses nothing. A deployment's load goes to its ready
-    pods alone; what each gets of it isn't limited by its request, as without a cpu limit.
+    The fraction applies to the request in the pod template, so resizing a pod does not change its usage. A pod whose
+    containers are not running uses nothing. Only ready pods share a load, and their shares are not capped, as if they
+    had no CPU limit.
     """
 
     def __init__(self, state: ClusterStatePort, scale: ScalePort) -> None:
@@ -95,7 +139,7 @@ class PodUsage:
         self._load_of = np.full(0, -1, dtype=np.int64)
 
     def set_share(self, pod_rows: Ints, usage: Usage, rng: np.random.Generator) -> None:
-        """Draw what these pods use; rows that were never named use what they request."""
+        """Draw the usage fractions of pods. Pods without a fraction use their full request."""
         missing = self._state.pod_count - len(self._share.view)
         if missing > 0:
             self._share.extend(np.full((missing, len(self._state.schema)), _PPM))
@@ -103,14 +147,14 @@ class PodUsage:
             self._share.view[pod_rows, r] = usage.draw(resource, len(pod_rows), rng)
 
     def describe(self, owner: int, request: Ints) -> None:
-        """What a workload describes that its pods request; int64[R]."""
+        """Set the requests, int64[R], of a workload's pod template."""
         missing = owner + 1 - len(self._described.view)
         if missing > 0:
             self._described.extend(np.zeros((missing, len(request)), dtype=np.int64))
         self._described.view[owner] = request
 
     def set_load(self, owner: int, load: Load) -> None:
-        """The load that a deployment's pods share from now on."""
+        """Set the load that a Deployment's pods share."""
         self.loads_by_owner[owner] = load
         row = (cpu_milli(load.cpu), load.swing, duration_ns(load.peak), duration_ns(load.period))
         self._curve = np.concatenate([self._curve, np.array([row]).T], axis=1)
@@ -119,7 +163,7 @@ class PodUsage:
         self._load_of[owner] = self._curve.shape[1] - 1
 
     def steady(self, resource: int) -> npt.NDArray[np.float64]:
-        """float64[P]: what each pod uses of a resource while it runs; 0 for those that share a load."""
+        """Return float64[P]: each pod's usage of a resource while it runs, or 0 if the pod shares a load."""
         state = self._state
         share = np.full(state.pod_count, float(_PPM))
         known = self._share.view[:, resource]
@@ -130,7 +174,7 @@ class PodUsage:
         return np.asarray(used)
 
     def full(self, pod_rows: Ints, resource: int) -> Ints:
-        """int64[n]: what each of these pods uses of a resource while its containers run, by its own share."""
+        """Return int64[n]: the pods' usage of a resource while their containers run, ignoring shared loads."""
         from k8slab.kernels.pod_autoscaling.pod_usage import full_use
 
         state, used = self._state, np.empty(len(pod_rows), dtype=np.int64)
@@ -138,18 +182,18 @@ class PodUsage:
         return used
 
     def _asked(self, pod_rows: Ints, resource: int) -> Ints:
-        """int64[n]: what these pods' workloads describe that they request; of pods without one, what they do."""
+        """Return int64[n]: the requests in the pods' templates, or their own requests if they have no workload."""
         asked, owner = self._state.pod_request[pod_rows, resource], self._state.pod_owner[pod_rows]
         owned = (owner >= 0) & (owner < len(self._described.view))
         asked[owned] = self._described.view[owner[owned], resource]
         return np.asarray(asked)
 
     def usage(self, pod_rows: Ints, now_ns: int) -> Ints:
-        """int64[n, R]: what these pods use now; 0 for those whose containers don't run."""
+        """Return int64[n, R]: the pods' current usage, or 0 if their containers are not running."""
         return self.of(pod_rows, range(len(self._state.schema)), now_ns).T
 
     def of(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
-        """int64[C, n]: what these pods use now of each of these resources."""
+        """Return int64[C, n]: the pods' current usage of the given resources."""
         from k8slab.kernels.pod_autoscaling.pod_usage import use_of_pods
 
         state = self._state
@@ -163,7 +207,7 @@ class PodUsage:
         return used
 
     def sources(self, owners: Ints, resources: Sequence[int], down: npt.NDArray[np.bool_], interval_ns: int) -> Sources:
-        """What the use of these resources is known by. owners : of each autoscaler"""
+        """Return the inputs from which kernels compute usage. `owners` holds the workload of each autoscaler."""
         state = self._state
         cpu = list(resources).index(self._cpu) if self._cpu in resources else -1
         return Sources(
@@ -173,7 +217,7 @@ class PodUsage:
         )  # fmt: skip
 
     def _each(self, now_ns: int) -> Ints:
-        """int64[owners]: milli-CPU that each ready pod of a workload has of its load; -1 for one without."""
+        """Return int64[owners]: the load per ready pod in mCPU, or -1 for a workload without a load."""
         from k8slab.kernels.pod_autoscaling.pod_usage import share_loads
 
         each = np.empty(len(self._load_of), dtype=np.int64)

@@ -1,11 +1,11 @@
-"""HorizontalPodAutoscaler v2: pods sorted, metrics read, proposals stabilised and limited, conditions set.
+"""Rules of the HorizontalPodAutoscaler (autoscaling/v2).
 
-    values         the API's fields, and what the autoscaler sees of a pod
-    pod_groups     which pods count: ready, unready, missing, ignored; their requests
-    proposals      how many replicas one metric wants
-    recommendations  the memory of proposals, and the windows over it
-    rates          limits to the steps, and the memory of steps
-    horizontal     one reconciliation, with its conditions
+    values           API fields, and the autoscaler's view of a pod
+    pod_groups       classification of pods as ready, unready, missing or ignored, and their requests
+    proposals        the replica count proposed for one metric
+    recommendations  recommendation history and stabilization windows
+    rates            scaling rate limits and scale event history
+    reconcile        one reconciliation and its status conditions
 
-The threshold rule of the orchestration API is no HPA, and stays in domain/pod_autoscaling/threshold.py.
+The threshold rule of the orchestration API is not an HPA. It is in domain/pod_autoscaling/threshold.py.
 """

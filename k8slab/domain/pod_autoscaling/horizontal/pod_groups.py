@@ -1,6 +1,6 @@
-"""Which of a target's pods count for a metric, and what they request. Pure.
+"""Classify a target's pods for a metric, and compute their requests. Pure functions.
 
-After upstream's groupPods and calculateRequests (pkg/controller/podautoscaler/replica_calculator.go).
+Follows upstream's groupPods and calculateRequests (pkg/controller/podautoscaler/replica_calculator.go).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
 
 @dataclass(frozen=True)
 class PodGroups:
-    """Every pod is in exactly one: ready ones are counted, the others named in the order of the pods."""
+    """A partition of the pods. Ready pods are counted; the others are listed by name, in input order."""
 
     ready_count: int
     unready: tuple[str, ...]
@@ -31,7 +31,10 @@ class PodGroups:
 def group_pods(
     pods: Iterable[ScaledPod], samples: Samples, resource: str, readiness: Readiness, now_ns: int
 ) -> PodGroups:
-    """Sort the pods; `resource` is "" for a metric that is none. Only cpu samples are doubted for a pod's youth."""
+    """Classify pods as ready, unready, missing or ignored.
+
+    `resource` is "" for a non-resource metric. Only CPU samples are discarded during pod startup.
+    """
     named: dict[str, list[str]] = {"ready": [], "unready": [], "missing": [], "ignored": []}
     for pod in pods:
         named[_group(pod, samples.get(pod.name), resource, readiness, now_ns)].append(pod.name)
@@ -49,10 +52,10 @@ def _group(pod: ScaledPod, sample: MetricSample | None, resource: str, readiness
 
 
 def _too_young(pod: ScaledPod, sample: MetricSample, readiness: Readiness, now_ns: int) -> bool:
-    """Whether a cpu sample may be of the pod's start-up.
+    """Return whether a CPU sample may include the pod's startup.
 
-    A pod that was ready once and fails its probe later still counts: only one that never
-    was ready since its start doesn't.
+    After the initialization period, only a pod that has never been ready is excluded. A pod that fails its probe later
+    still counts.
     """
     if pod.ready is None or pod.start_ns is None or pod.ready_since_ns is None:
         return True
@@ -64,16 +67,16 @@ def _too_young(pod: ScaledPod, sample: MetricSample, readiness: Readiness, now_n
 def requests_of(
     pods: Sequence[ScaledPod], resource: str, container: str | None, *, pod_level_resources: bool = True
 ) -> dict[str, int]:
-    """What each pod requests, ignored ones too. Raises MetricUnavailable as `request_of` does."""
+    """Return the request of every pod, even ignored pods. Raises MetricUnavailable as `request_of` does."""
     return {pod.name: request_of(pod, resource, container, pod_level_resources=pod_level_resources) for pod in pods}
 
 
 def request_of(pod: ScaledPod, resource: str, container: str | None = None, *, pod_level_resources: bool = True) -> int:
-    """What a pod, or one container of it, requests of a resource.
+    """Return the request of a pod, or of one of its containers, for a resource.
 
-    A pod-level request goes before the sum over containers and sidecars. Raises
-    MetricUnavailable: "missing_request" if one of them states none, "container_not_found". Where a pod states
-    any request for itself, only one of the pod has to be there: what its containers state is summed.
+    A pod-level request takes precedence over the sum across containers and sidecars. Raises MetricUnavailable with code
+    "container_not_found", or "missing_request" if a container has no request. If the pod has any pod-level request, it
+    is enough that the pod or one of its containers requests the resource.
     """
     if container is None and pod_level_resources and pod.pod_requests:
         return _of_whole_pod(pod, resource)
@@ -92,13 +95,13 @@ def _of_whole_pod(pod: ScaledPod, resource: str) -> int:
     )
     whole = pod_requests(AdmittedPod(containers, init, requests=pod.pod_requests))
     if resource not in whole:
-        raise MetricUnavailable("missing_request", f"pod {pod.name!r} states no request of {resource}")
+        raise MetricUnavailable("missing_request", f"pod {pod.name!r} has no {resource} request")
     return int(whole[resource])
 
 
 def _stated(pod: str, container: str, requests: Mapping[str, int], resource: str) -> int:
     if resource not in requests:
         raise MetricUnavailable(
-            "missing_request", f"container {container!r} of pod {pod!r} states no request of {resource}"
+            "missing_request", f"container {container!r} of pod {pod!r} has no {resource} request"
         )
     return requests[resource]

@@ -1,7 +1,7 @@
-"""How many replicas one metric wants: the scalar rule. Pure.
+"""Compute the replica count proposed for one metric. Pure scalar functions.
 
-After upstream's ReplicaCalculator and metrics.GetResourceUtilizationRatio. Division that
-upstream does in integers truncates towards zero; ratios are float64, as there.
+Follows upstream's ReplicaCalculator and metrics.GetResourceUtilizationRatio. As upstream, integer division truncates
+toward zero and ratios are float64.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
 
 @dataclass(frozen=True)
 class Proposal:
-    """What a metric wants, and what it says it saw.
+    """The replica count proposed for a metric, and the observed value.
 
-    replicas    : below 0 for a value that is; the autoscaler takes that for none
-    usage       : the raw average, or value, in milli
-    utilization : per cent of the requests, None for a metric that isn't relative to them
+    replicas    : negative if the metric value is negative; the autoscaler treats that as 0
+    usage       : raw average or value, in milli-units
+    utilization : percent of requests, None if the metric is not relative to requests
     """
 
     replicas: int
@@ -38,7 +38,7 @@ class Proposal:
 
 @dataclass(frozen=True)
 class Ratio:
-    """Usage against target: 1 is on target, more is too few replicas."""
+    """Usage divided by target. A ratio above 1 means too few replicas."""
 
     ratio: float
     usage: int
@@ -46,10 +46,10 @@ class Ratio:
 
 
 def utilization_ratio(usage: Mapping[str, int], requests: Mapping[str, int], target_percent: int) -> Ratio:
-    """100 * sum of usage / sum of requests over the pods that have both, truncated, by the target.
+    """Return utilization divided by the target, over the pods that have both a sample and a request.
 
-    The truncated percentage decides, not the exact quotient. The raw average is over the
-    same pods. Raises MetricUnavailable "no_metrics_match_pods".
+    Utilization is 100 * total usage / total requests, truncated before the division by the target. The raw average
+    covers the same pods. Raises MetricUnavailable with code "no_metrics_match_pods".
 
     >>> utilization_ratio({"a": 56, "b": 55, "c": 55}, {"a": 100, "b": 100, "c": 100}, 50)
     Ratio(ratio=1.1, usage=55, utilization=55)
@@ -64,7 +64,7 @@ def utilization_ratio(usage: Mapping[str, int], requests: Mapping[str, int], tar
 
 
 def usage_ratio(usage: Mapping[str, int], target: int) -> Ratio:
-    """The average usage, truncated, by the target."""
+    """Return the truncated average usage divided by the target."""
     average = _truncated(sum(usage.values()), len(usage))
     return Ratio(average / target, average)
 
@@ -80,13 +80,13 @@ def utilization_proposal(
     container: str | None = None,
     tolerance: Tolerance | None = None,
 ) -> Proposal:
-    """What a Resource or ContainerResource metric with a utilization target wants.
+    """Return the proposal for a Resource or ContainerResource metric with a Utilization target.
 
-    Raises MetricUnavailable "no_metrics_returned", "no_metrics_match_pods", "missing_request".
+    Raises MetricUnavailable with code "no_metrics_returned", "no_metrics_match_pods" or "missing_request".
     """
     groups, usage = _counted(pods, samples, resource, config, now_ns)
     requests = requests_of(pods, resource, container, pod_level_resources=config.pod_level_resources)
-    # Missing pods are taken to use all they request, or the target where that is above 100 %.
+    # Assume that pods without a sample use 100% of their request, or the target if that is higher.
     fallback = {pod: requests[pod] * max(100, target_percent) // 100 for pod in groups.missing}
     return _damped(
         groups,
@@ -108,7 +108,10 @@ def average_proposal(
     resource: str = "",
     tolerance: Tolerance | None = None,
 ) -> Proposal:
-    """What a Pods metric, or a resource with an AverageValue target, wants. Raises MetricUnavailable."""
+    """Return the proposal for a Pods metric or for a resource with an AverageValue target.
+
+    Raises MetricUnavailable if no ready pod has a sample.
+    """
     groups, usage = _counted(pods, samples, resource, config, now_ns)
     fallback = dict.fromkeys(groups.missing, target)
     return _damped(
@@ -119,11 +122,13 @@ def average_proposal(
 def value_proposal(
     pods: Collection[ScaledPod], values: Collection[int], spec_replicas: int, target: int, tolerance: Tolerance
 ) -> Proposal:
-    """What an Object or External metric with a Value target wants, for the pods that run and are ready.
+    """Return the proposal for an Object or External metric with a Value target.
 
-    At 0 replicas the ratio itself is the answer, and no tolerance applies. Raises MetricUnavailable
-    "no_metrics_returned" without a value, "no_pods" where the selector matches none: to multiply by
-    that nothing would scale a workload to its minimum whose pods are only not made yet.
+    The usage ratio is multiplied by the number of running, ready pods. At 0 replicas, the ratio itself is proposed and
+    no tolerance applies.
+
+    Raises MetricUnavailable with code "no_metrics_returned" if there is no value, or "no_pods" if the selector matches
+    no pod. Multiplying by zero would scale a workload to its minimum only because its pods do not exist yet.
     """
     usage = _summed(values)
     ratio = usage / target
@@ -138,15 +143,15 @@ def value_proposal(
 
 
 def per_pod_proposal(values: Collection[int], status_replicas: int, target: int, tolerance: Tolerance) -> Proposal:
-    """What an Object or External metric with an AverageValue target wants; it goes by the replicas there are.
+    """Return the proposal for an Object or External metric with an AverageValue target.
 
-    Raises MetricUnavailable "no_metrics_returned" without a value.
+    The average is over status.replicas. Raises MetricUnavailable with code "no_metrics_returned" if there is no value.
     """
     usage = _summed(values)
     if status_replicas == 0:
-        # No replica to share the usage: upstream divides by zero, which no tolerance holds.
+        # Upstream divides by zero here, so the ratio is always outside the tolerance.
         return Proposal(_replicas(usage / target), usage)
-    # A sum that reached the ceiling tells nothing to share.
+    # A saturated sum has no meaningful per-pod average.
     each = MAX_INT64 if float(usage) >= MAX_INT64 else math.ceil(usage / status_replicas)
     ratio = usage / (float(target) * status_replicas)
     return Proposal(status_replicas if tolerance.holds(ratio) else _replicas(usage / target), each)
@@ -159,7 +164,7 @@ def _counted(
     dropped = {*groups.ignored, *groups.unready}
     usage = {pod: sample.value for pod, sample in samples.items() if pod not in dropped}
     if not pods or not usage:
-        raise MetricUnavailable("no_metrics_returned", "no sample of a pod that counts; its pods might be unready")
+        raise MetricUnavailable("no_metrics_returned", "no ready pod has a sample; the pods might be unready")
     return groups, usage
 
 
@@ -171,10 +176,10 @@ def _damped(
     ratio_of: Callable[[Mapping[str, int]], Ratio],
     tolerance: Tolerance,
 ) -> Proposal:
-    """The proposal of known usage, and again with unknown usage filled in against the change.
+    """Compute the proposal from known usage, then dampen it with conservative values for unknown usage.
 
-    On the way up, missing and unready pods use nothing; on the way down, missing ones use
-    what `fallback` says. What then is within tolerance, or points the other way, changes nothing.
+    On scale-up, missing and unready pods count as using nothing. On scale-down, missing pods count as using `fallback`.
+    The replica count is unchanged if the new ratio is within tolerance or reverses the direction.
     """
     first = ratio_of(usage)
     rebalance = bool(groups.unready) and first.ratio > 1.0
@@ -212,11 +217,11 @@ def _summed(values: Collection[int]) -> int:
     for value in values:
         total += value
         if total > MAX_INT64:
-            return MAX_INT64  # whatever follows
+            return MAX_INT64  # saturate and ignore the remaining values
     return total
 
 
 def _truncated(dividend: int, divisor: int) -> int:
-    """Division towards zero, as Go's."""
+    """Divide, truncating toward zero as Go does."""
     quotient = abs(dividend) // abs(divisor)
     return quotient if (dividend < 0) == (divisor < 0) else -quotient

@@ -1,7 +1,6 @@
-"""How far one step may go, and the memory of steps that limits it. Pure.
+"""Scaling rate limits, and the scale event history that they depend on. Pure functions.
 
-After upstream's convertDesiredReplicasWithRules, convertDesiredReplicasWithBehaviorRate and
-storeScaleEvent.
+Follows upstream's convertDesiredReplicasWithRules, convertDesiredReplicasWithBehaviorRate and storeScaleEvent.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ WITHIN_RANGE = "DesiredWithinRange"
 
 @dataclass(frozen=True)
 class ScaleEvent:
-    """A step that was taken: by how many replicas, always positive, and when. Outdated ones may be overwritten."""
+    """A past scaling step. `change` is always positive. An outdated event may be overwritten."""
 
     change: int
     at_ns: int
@@ -30,14 +29,14 @@ Events = tuple[ScaleEvent, ...]
 
 @dataclass(frozen=True)
 class Limited:
-    """The replicas after the limits, and which limit it was; DesiredWithinRange if none."""
+    """The replica count after limiting, and the limit that applied (DesiredWithinRange if none did)."""
 
     replicas: int
     reason: str
 
 
 def clamp(current: int, desired: int, least: int, most: int, factor: float = 2.0, minimum: float = 4.0) -> Limited:
-    """Without behavior: within the autoscaler's bounds, and at most max(factor * current, minimum).
+    """Limit an HPA without spec.behavior to its replica bounds and to max(factor * current, minimum).
 
     >>> clamp(3, 50, 1, 100), clamp(3, 0, 1, 100)
     (Limited(replicas=6, reason='ScaleUpLimit'), Limited(replicas=1, reason='TooFewReplicas'))
@@ -52,7 +51,7 @@ def clamp(current: int, desired: int, least: int, most: int, factor: float = 2.0
 def limit_rate(
     current: int, desired: int, least: int, most: int, behavior: Behavior, ups: Events, downs: Events, now_ns: int
 ) -> Limited:
-    """With behavior: within the bounds, and no further than the policies of the direction allow."""
+    """Limit an HPA with spec.behavior to its replica bounds and to the policies of the scaling direction."""
     if desired > current:
         limit = max(current, scale_up_limit(current, behavior.scale_up, ups, downs, now_ns))
         ceiling = Limited(limit, "ScaleUpLimit") if most > limit else Limited(most, "TooManyReplicas")
@@ -65,9 +64,10 @@ def limit_rate(
 
 
 def scale_up_limit(current: int, rules: ScalingRules, ups: Events, downs: Events, now_ns: int) -> int:
-    """The most replicas that the policies allow. Each goes by what there was when its period began.
+    """Return the highest replica count that the scale-up policies allow.
 
-    Rounded up: a percentage that adds no whole pod would never scale up.
+    Each policy starts from the replica count at the start of its period. Percentages are rounded up, because a
+    percentage that adds less than one pod would otherwise never scale up.
     """
     if rules.select_policy == "Disabled" or not rules.policies:
         return current
@@ -80,7 +80,10 @@ def scale_up_limit(current: int, rules: ScalingRules, ups: Events, downs: Events
 
 
 def scale_down_limit(current: int, rules: ScalingRules, ups: Events, downs: Events, now_ns: int) -> int:
-    """The fewest replicas that the policies allow. Max is the largest change, so the smallest number."""
+    """Return the lowest replica count that the scale-down policies allow.
+
+    selectPolicy Max selects the largest change, which is the lowest count.
+    """
     if rules.select_policy == "Disabled" or not rules.policies:
         return current
     select = max if rules.select_policy == "Min" else min
@@ -92,15 +95,14 @@ def scale_down_limit(current: int, rules: ScalingRules, ups: Events, downs: Even
 
 
 def change_within(events: Iterable[ScaleEvent], period_seconds: int, now_ns: int) -> int:
-    """The replicas of all steps strictly younger than the period."""
+    """Return the total replica change of the events that are strictly younger than the period."""
     return sum(event.change for event in events if now_ns - event.at_ns < period_seconds * SECOND_NS)
 
 
 def store_event(events: Events, change: int, rules: ScalingRules | None, now_ns: int) -> Events:
-    """The memory with one step more; without behavior none is kept.
+    """Return the history with one more event. No history is kept without spec.behavior.
 
-    What is older than the longest period of the rules is outdated, and the last slot that
-    is takes the new step.
+    Events older than the longest policy period are marked outdated, and the new event overwrites the last of them.
     """
     if rules is None:
         return events

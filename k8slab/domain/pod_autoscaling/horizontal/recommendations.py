@@ -1,7 +1,7 @@
-"""The memory of proposals, and the windows that hold a step back. Pure.
+"""Recommendation history and stabilization windows. Pure functions.
 
-After upstream's stabilizeRecommendation and stabilizeRecommendationWithBehaviors. The log is a
-list of slots, as there: a proposal too old to matter is overwritten, so the log stays short.
+Follows upstream's stabilizeRecommendation and stabilizeRecommendationWithBehaviors. As upstream, a new recommendation
+overwrites an expired one, so the log stays short.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Recommendation:
-    """What was proposed, before any limit, and when."""
+    """A proposed replica count, before any limit, and its time."""
 
     replicas: int
     at_ns: int
@@ -22,7 +22,7 @@ Log = tuple[Recommendation, ...]
 
 @dataclass(frozen=True)
 class Stabilized:
-    """The replicas that the windows let through, and the log with the new proposal in it."""
+    """The replica count after stabilization, and the log including the new recommendation."""
 
     replicas: int
     log: Log
@@ -30,7 +30,7 @@ class Stabilized:
 
 
 def stabilize(log: Log, desired: int, window_ns: int, now_ns: int) -> Stabilized:
-    """Without behavior: the largest proposal of the window, one exactly as old as the window included."""
+    """Without spec.behavior, use the highest recommendation in the window, including its boundary."""
     old = [slot for slot, past in enumerate(log) if now_ns - past.at_ns > window_ns]
     recent = [past.replicas for past in log if now_ns - past.at_ns <= window_ns]
     replicas = max([desired, *recent])
@@ -40,10 +40,10 @@ def stabilize(log: Log, desired: int, window_ns: int, now_ns: int) -> Stabilized
 def stabilize_with_behavior(
     log: Log, current: int, desired: int, up_window_ns: int, down_window_ns: int, now_ns: int
 ) -> Stabilized:
-    """With behavior: no more than the largest of the down window, no less than the smallest of the up window.
+    """Clamp `current` between the up window's minimum and the down window's maximum.
 
-    A proposal exactly as old as a window no longer counts, but a slot is used again only
-    when it is older than both.
+    A recommendation exactly as old as a window is outside that window, but its slot is reused only when it is older
+    than both windows.
     """
     up = min([desired, *(past.replicas for past in log if now_ns - past.at_ns < up_window_ns)])
     down = max([desired, *(past.replicas for past in log if now_ns - past.at_ns < down_window_ns)])
@@ -54,7 +54,7 @@ def stabilize_with_behavior(
 
 
 def _stored(log: Log, old: list[int], new: Recommendation) -> Log:
-    """The last slot that is free takes the new one."""
+    """Return the log with `new` in the last expired slot, or appended if no slot has expired."""
     if not old:
         return (*log, new)
     return (*log[: old[-1]], new, *log[old[-1] + 1 :])

@@ -1,7 +1,7 @@
-"""One reconciliation of a HorizontalPodAutoscaler: what it decides, and the conditions it sets. Pure.
+"""One reconciliation of a HorizontalPodAutoscaler: its decision and status conditions. Pure functions.
 
-After upstream's reconcileAutoscaler. Deciding and writing are two: `decide` says what the
-target's scale should be, the caller writes it, and `settle` says what holds after that.
+Follows upstream's reconcileAutoscaler, in two phases. `decide` computes the desired scale, the caller writes it, and
+`record_write` updates the decision with the result of the write.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
     Tolerance,
 )
 
-# What a metric read: samples by pod, the values of its series, or why there is neither.
+# The result of reading a metric: samples by pod, the values of its series, or an error.
 Reading = Samples | tuple[int, ...] | MetricUnavailable
 
 _FAILED = {
@@ -49,7 +49,7 @@ _FAILED = {
 
 @dataclass(frozen=True)
 class Condition:
-    """A condition's status, "True" or "False", and reason."""
+    """The status ("True" or "False") and reason of a status condition."""
 
     status: str
     reason: str
@@ -57,10 +57,7 @@ class Condition:
 
 @dataclass(frozen=True)
 class HpaMemory:
-    """What the controller remembers of one autoscaler.
-
-    recommendations : None until it is first seen
-    """
+    """The controller's history for one autoscaler. `recommendations` is None before the first sync."""
 
     recommendations: Log | None = None
     up_events: Events = ()
@@ -69,9 +66,10 @@ class HpaMemory:
 
 @dataclass(frozen=True)
 class ScaleTarget:
-    """The scale subresource, and what its selector matches.
+    """The scale subresource and the pods that its selector matches.
 
-    selector_fault : "" , or why no metric may be read: InvalidSelector or AmbiguousSelector
+    `selector_fault` is InvalidSelector or AmbiguousSelector if the selector prevents reading metrics, and otherwise
+    empty.
     """
 
     spec_replicas: int
@@ -82,10 +80,10 @@ class ScaleTarget:
 
 @dataclass(frozen=True)
 class HpaDecision:
-    """What one pass decided.
+    """The result of one reconciliation.
 
-    desired_replicas : what the target's spec should be; what it is, where nothing is to be written
-    proposals        : of each metric in order, None where it couldn't be evaluated
+    desired_replicas : the new spec.replicas of the target, or the current value if no write is needed
+    proposals        : one per metric, None if the metric could not be evaluated
     """
 
     desired_replicas: int
@@ -103,17 +101,16 @@ def decide(
     config: HpaConfig,
     now_ns: int,
 ) -> HpaDecision:
-    """One pass.
+    """Reconcile one autoscaler.
 
-    target   : None if the scale couldn't be read
-    readings : what each of the autoscaler's metrics read, in order; not looked at where the
-               bounds decide
+    target   : None if the scale subresource could not be read
+    readings : one per metric; ignored if spec.replicas is outside the replica bounds
     """
     if target is None:
         return HpaDecision(0, False, {"AbleToScale": Condition("False", "FailedGetScale")}, memory)
     spec = target.spec_replicas
     if memory.recommendations is None:
-        # This alone keeps a controller that was restarted from scaling down at once.
+        # This initial recommendation prevents a restarted controller from scaling down immediately.
         memory = replace(memory, recommendations=(Recommendation(spec, now_ns),))
     begun = HpaDecision(spec, False, {"AbleToScale": Condition("True", "SucceededGetScale")}, memory)
     if spec == 0 and hpa.min_replicas != 0:
@@ -129,9 +126,9 @@ def decide(
 def settle(
     hpa: HorizontalPodAutoscaler, decision: HpaDecision, spec_replicas: int, now_ns: int, *, written: bool
 ) -> HpaDecision:
-    """What holds after the scale was written, or could not be; a decision that writes nothing stays as it is.
+    """Update a decision after the scale write succeeded or failed. Return it unchanged if it needs no write.
 
-    spec_replicas : what the target's spec was
+    `spec_replicas` is the target's spec.replicas before the write.
     """
     if not decision.rescale:
         return decision
@@ -151,7 +148,7 @@ def settle(
 
 
 def tolerance_of(hpa: HorizontalPodAutoscaler, config: HpaConfig) -> Tolerance:
-    """The cluster's tolerance, each side of it as the autoscaler's behavior says where it does."""
+    """Return the cluster-wide tolerance, overridden per direction by spec.behavior."""
     if hpa.behavior is None:
         return config.tolerance
     down, up = hpa.behavior.scale_down.tolerance, hpa.behavior.scale_up.tolerance
@@ -169,7 +166,7 @@ def _by_metrics(
     config: HpaConfig,
     now_ns: int,
 ) -> HpaDecision:
-    """The largest proposal, unless a metric that failed might have wanted more than what is now."""
+    """Use the largest proposal, but do not scale down while any metric is unavailable."""
     tolerance = tolerance_of(hpa, config)
     proposals: list[Proposal | None] = []
     failed = ""
@@ -193,9 +190,9 @@ def _proposal(
     if isinstance(reading, MetricUnavailable):
         raise reading
     if metric.type not in _FAILED:
-        raise MetricUnavailable("unknown_source", f"{metric.type!r} is no type of metric")
+        raise MetricUnavailable("unknown_source", f"{metric.type!r} is not a known metric type")
     if not metric.has_target:
-        raise MetricUnavailable("no_target", f"a {metric.type} metric has no target of type {metric.target_type}")
+        raise MetricUnavailable("no_target", f"{metric.type} metrics do not support target type {metric.target_type}")
     if isinstance(reading, tuple):
         if metric.target_type == "AverageValue":
             return per_pod_proposal(reading, target.status_replicas, metric.target, tolerance)

@@ -1,7 +1,6 @@
-"""The fields of a HorizontalPodAutoscaler, and what it sees of pods and metrics. Values only.
+"""Value types for the fields of a HorizontalPodAutoscaler and for its view of pods and metrics.
 
-Amounts are in milli of their unit (mCPU, thousandths of a byte), as upstream's
-int64 MilliValue; instants are in nanoseconds.
+Amounts are in milli-units (mCPU, thousandths of a byte), like upstream's int64 MilliValue. Times are in nanoseconds.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ POLICY_TYPES: Final = ("Pods", "Percent")
 
 
 class MetricUnavailable(K8slabError):
-    """A metric can't be evaluated now; `code` says why, in one word."""
+    """A metric cannot be evaluated at this time. `code` identifies the cause."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -30,7 +29,7 @@ class MetricUnavailable(K8slabError):
 
 @dataclass(frozen=True)
 class ScaledContainer:
-    """A container, with what it requests; restart policy Always makes an init container a sidecar."""
+    """A container and its requests. An init container with restart policy Always is a sidecar."""
 
     name: str
     requests: Mapping[str, int] = field(default_factory=dict)
@@ -41,8 +40,8 @@ class ScaledContainer:
 class ScaledPod:
     """A pod that the target's selector matches.
 
-    ready          : the Ready condition's status, None without the condition
-    ready_since_ns : its last transition
+    ready          : status of the Ready condition, None if the condition is absent
+    ready_since_ns : last transition time of the Ready condition
     start_ns       : status.startTime
     """
 
@@ -59,7 +58,7 @@ class ScaledPod:
 
 @dataclass(frozen=True)
 class MetricSample:
-    """What one pod used, averaged over a window that ended at `timestamp_ns`."""
+    """The usage of one pod, averaged over a window that ends at `timestamp_ns`."""
 
     value: int
     timestamp_ns: int = 0
@@ -71,7 +70,7 @@ Samples = Mapping[str, MetricSample]
 
 @dataclass(frozen=True)
 class Tolerance:
-    """How far a ratio may be from 1 without a change: within [1 - down, 1 + up], both ends included."""
+    """The range of usage ratios that causes no scaling: [1 - down, 1 + up], inclusive."""
 
     down: float = 0.1
     up: float = 0.1
@@ -82,7 +81,7 @@ class Tolerance:
 
 @dataclass(frozen=True)
 class Readiness:
-    """The two periods in which a young pod's cpu sample is doubted."""
+    """The two startup periods during which a pod's CPU samples may be discarded."""
 
     cpu_initialization_ns: int = 300 * SECOND_NS
     initial_readiness_delay_ns: int = 30 * SECOND_NS
@@ -92,9 +91,9 @@ class Readiness:
 class MetricSpec:
     """One entry of spec.metrics.
 
-    type   : Resource, ContainerResource, Pods, Object or External; any other is refused when evaluated
-    target : per cent for Utilization, else milli
-    name   : of a Pods, Object or External metric, by which its source knows it
+    type   : Resource, ContainerResource, Pods, Object or External; any other type fails on evaluation
+    target : percent for a Utilization target, otherwise milli-units
+    name   : name of a Pods, Object or External metric in its source
     """
 
     type: str
@@ -109,11 +108,11 @@ class MetricSpec:
             if self.target_type not in TARGET_TYPES:
                 raise UnknownName("target type", self.target_type, TARGET_TYPES)
             if self.target <= 0:
-                raise InputError(f"a {self.type} metric with target {self.target:,}; wanted more than 0")
+                raise InputError(f"{self.type} metric: target is {self.target:,}; expected a value above 0")
 
     @property
     def has_target(self) -> bool:
-        """Whether its type knows its type of target; a Pods metric takes any for an AverageValue."""
+        """Whether the metric type supports the target type. Pods treats any target as AverageValue."""
         allowed = {"Object": ("Value", "AverageValue"), "External": ("Value", "AverageValue")}
         resource = ("Utilization", "AverageValue")
         return self.type == "Pods" or self.target_type in allowed.get(self.type, resource)
@@ -121,7 +120,7 @@ class MetricSpec:
 
 @dataclass(frozen=True)
 class ScalingPolicy:
-    """At most so many pods, or so many per cent, in a period."""
+    """The maximum change per period, in pods or in percent."""
 
     type: str
     value: int
@@ -131,12 +130,12 @@ class ScalingPolicy:
         if self.type not in POLICY_TYPES:
             raise UnknownName("scaling policy type", self.type, POLICY_TYPES)
         if self.value <= 0 or self.period_seconds <= 0:
-            raise InputError(f"{self}: wanted a value and a period of more than 0")
+            raise InputError(f"{self}: expected a value and a period above 0")
 
 
 @dataclass(frozen=True)
 class ScalingRules:
-    """behavior.scaleUp or behavior.scaleDown; None is the default of its side."""
+    """behavior.scaleUp or behavior.scaleDown. None selects the default for the direction."""
 
     stabilization_window_seconds: int | None = None
     select_policy: str | None = None
@@ -150,7 +149,7 @@ class ScalingRules:
 
 @dataclass(frozen=True)
 class Behavior:
-    """spec.behavior, with each field that was left out at its default."""
+    """spec.behavior with defaults applied."""
 
     scale_up: ScalingRules
     scale_down: ScalingRules
@@ -163,7 +162,7 @@ DEFAULT_DOWN_POLICIES: Final = (ScalingPolicy("Percent", 100, 15),)
 def with_defaults(
     scale_up: ScalingRules | None, scale_down: ScalingRules | None, downscale_stabilization_seconds: int = 300
 ) -> Behavior:
-    """The behavior of what a user wrote, each field of it at its default where they wrote nothing."""
+    """Return spec.behavior with Kubernetes defaults for all omitted fields."""
     return Behavior(
         _filled(scale_up, 0, DEFAULT_UP_POLICIES),
         _filled(scale_down, downscale_stabilization_seconds, DEFAULT_DOWN_POLICIES),
@@ -186,9 +185,9 @@ DEFAULT_METRICS: Final = (MetricSpec("Resource", "Utilization", 80, "cpu"),)
 
 @dataclass(frozen=True)
 class HorizontalPodAutoscaler:
-    """spec of one autoscaler; the field names are the API's.
+    """The spec of one autoscaler, with the field names of the Kubernetes API.
 
-    metrics : cpu at 80 % of what is requested where it is empty, as the API has it
+    As in Kubernetes, empty `metrics` default to 80% CPU utilization.
     """
 
     max_replicas: int
@@ -202,15 +201,16 @@ class HorizontalPodAutoscaler:
         if not 0 <= self.min_replicas <= self.max_replicas or self.max_replicas < 1:
             raise InputError(
                 f"minReplicas {self.min_replicas} and maxReplicas {self.max_replicas}; "
-                "wanted 0 <= minReplicas <= maxReplicas, and maxReplicas >= 1"
+                "expected 0 <= minReplicas <= maxReplicas, and maxReplicas >= 1"
             )
 
 
 @dataclass(frozen=True)
 class HpaConfig:
-    """What kube-controller-manager's flags say for all autoscalers.
+    """The kube-controller-manager flags that apply to all autoscalers.
 
-    scale_up_limit_factor, scale_up_limit_minimum : without behavior a step goes to at most max(factor * spec, minimum)
+    Without spec.behavior, one step scales up to at most max(scale_up_limit_factor * spec.replicas,
+    scale_up_limit_minimum).
     """
 
     tolerance: Tolerance = Tolerance()

@@ -1,1 +1,1 @@
-"""The VerticalPodAutoscaler's recommender: decaying histograms, and estimates made of them."""
+"""The VerticalPodAutoscaler recommender: decaying histograms and the estimates derived from them."""

@@ -1,7 +1,7 @@
-"""From histograms to a recommendation: percentiles, margin, confidence, minimum, the user's bounds. Pure.
+"""Derive a recommendation from histograms: percentiles, margin, confidence, minimum and bounds. Pure functions.
 
-After vertical-pod-autoscaler/pkg/recommender/logic. Amounts are whole mCPU and bytes; a
-fraction is cut off at each step, as upstream's integers do.
+Follows vertical-pod-autoscaler/pkg/recommender/logic. Amounts are integer mCPU and bytes, truncated at each step as
+upstream. The scalar functions are the reference implementation for `VerticalRecommender`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TARGET, LOWER, UPPER = 0.9, 0.5, 0.95
 
 @dataclass(frozen=True)
 class Amounts:
-    """What to request of each resource."""
+    """CPU and memory amounts."""
 
     cpu_milli: int
     memory_bytes: int
@@ -34,7 +34,7 @@ class Amounts:
 
 @dataclass(frozen=True)
 class History:
-    """How much is known of a container: its first and last sample, and the number of its cpu samples."""
+    """The times of a container's first and last samples, and its number of CPU samples."""
 
     first_ns: int
     last_ns: int
@@ -43,7 +43,7 @@ class History:
 
 @dataclass(frozen=True)
 class ResourcePolicy:
-    """minAllowed and maxAllowed of a container; None is no bound."""
+    """minAllowed and maxAllowed of a container. None means unbounded."""
 
     min_allowed: Amounts | None = None
     max_allowed: Amounts | None = None
@@ -56,7 +56,7 @@ class ResourcePolicy:
 
 @dataclass(frozen=True)
 class Recommendation:
-    """What one container should request, and between what bounds its request may stay."""
+    """The recommended request of one container, and the range in which no update is needed."""
 
     target: Amounts
     lower_bound: Amounts
@@ -64,7 +64,7 @@ class Recommendation:
 
 
 def amount_of(value: float) -> int:
-    """A float as an amount: cut off, and between 0 and 10^14.
+    """Truncate a float to an integer amount between 0 and 10^14.
 
     >>> amount_of(3.99), amount_of(-1.0), amount_of(float("inf"))
     (3, 0, 100000000000000)
@@ -75,35 +75,35 @@ def amount_of(value: float) -> int:
 
 
 def confidence(history: History, interval_ns: int = CONFIDENCE_INTERVAL_NS) -> float:
-    """In days: the time between the samples, or the cpu samples at one a minute, whichever is less."""
+    """Return the history length in days: the lesser of its time span and its CPU samples at one per minute."""
     minutes = interval_ns / (60 * 10**9)
     return min((history.last_ns - history.first_ns) / interval_ns, history.cpu_samples / minutes)
 
 
 def with_confidence(amounts: Amounts, multiplier: float, exponent: float, trust: float) -> Amounts:
-    """amount * (1 + multiplier / confidence) ^ exponent: wide of the mark while little is known."""
+    """Return amount * (1 + multiplier / confidence) ^ exponent, which widens bounds for short histories."""
     factor = math.pow(1.0 + (multiplier / trust if trust > 0 else math.inf), exponent)
     return _scaled(amounts, factor)
 
 
 def with_margin(amounts: Amounts, fraction: float = SAFETY_MARGIN) -> Amounts:
-    """The amounts and a fraction of them more."""
+    """Return the amounts increased by a fraction."""
     more = _scaled(amounts, fraction)
     return Amounts(amounts.cpu_milli + more.cpu_milli, amounts.memory_bytes + more.memory_bytes)
 
 
 def at_least(amounts: Amounts, minimum: Amounts) -> Amounts:
-    """No less than a minimum, of each."""
+    """Return the amounts raised to a per-resource minimum."""
     return Amounts(max(amounts.cpu_milli, minimum.cpu_milli), max(amounts.memory_bytes, minimum.memory_bytes))
 
 
 def at_most(amounts: Amounts, maximum: Amounts) -> Amounts:
-    """No more than a maximum, of each."""
+    """Return the amounts capped at a per-resource maximum."""
     return Amounts(min(amounts.cpu_milli, maximum.cpu_milli), min(amounts.memory_bytes, maximum.memory_bytes))
 
 
 def oom_memory_bytes(request_bytes: int, recent_peak_bytes: int) -> int:
-    """The memory sample that an OOM kill counts for: 100 MiB more than was used, or a fifth, whichever is more."""
+    """Return the memory sample for an OOM kill: usage plus the larger of 100 MiB and 20%."""
     used = max(request_bytes, recent_peak_bytes)
     return amount_of(max(used + OOM_MIN_BUMP_BYTES, used * OOM_BUMP_RATIO))
 
@@ -115,12 +115,13 @@ def recommend(
     containers: int = 1,
     policy: ResourcePolicy | None = None,
 ) -> Recommendation:
-    """One container's recommendation: p90, between p50 and p95, each with margin, confidence and minimum.
+    """Return one container's recommendation: target p90, lower bound p50 and upper bound p95.
 
-    containers : of the pod, which share its minimum evenly
+    All three include the safety margin and the minimum, and the bounds include the confidence factor. `containers` is
+    the number of containers in the pod, which share the pod's minimum equally.
     """
     if containers < 1:
-        raise InputError(f"a pod of {containers} containers; wanted 1 or more")
+        raise InputError(f"containers={containers}; expected 1 or more")
     trust = confidence(history)
     minimum = Amounts(POD_MIN_CPU_MILLI // containers, POD_MIN_MEMORY_BYTES // containers)
 
@@ -138,7 +139,7 @@ def recommend_all(
     histograms: Mapping[str, tuple[DecayingHistogram, DecayingHistogram, History]],
     policies: Mapping[str, ResourcePolicy] | None = None,
 ) -> dict[str, Recommendation]:
-    """The recommendations of all containers of a pod, by name."""
+    """Return the recommendation for each container of a pod, by name."""
     names: Sequence[str] = list(histograms)
     return {name: recommend(*histograms[name], len(names), (policies or {}).get(name)) for name in names}
 
@@ -150,7 +151,7 @@ def _within(amounts: Amounts, policy: ResourcePolicy) -> Amounts:
 
 def _scaled(amounts: Amounts, factor: float) -> Amounts:
     def scaled(amount: int) -> int:
-        # Nothing stays nothing, however little is known of it.
+        # Zero stays zero even if the factor is infinite.
         return amount_of(amount * factor) if amount else 0
 
     return Amounts(scaled(amounts.cpu_milli), scaled(amounts.memory_bytes))

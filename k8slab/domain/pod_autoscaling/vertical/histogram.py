@@ -1,6 +1,7 @@
-"""Histograms whose old samples fade: what the recommender remembers of a container. The scalar rule.
+"""Exponentially decaying histograms of container usage.
 
-After vertical-pod-autoscaler/pkg/recommender/util.
+Follows vertical-pod-autoscaler/pkg/recommender/util. `DecayingHistogram` is the reference implementation for
+kernels.pod_autoscaling.vertical.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ import numpy.typing as npt
 from k8slab.errors import InputError
 
 EPSILON: Final = 1e-4
-# A weight is 2 to this many half-lives at the most, before the reference time is moved.
+# The reference time is shifted before a weight can exceed 2 ** MAX_DECAY_EXPONENT.
 MAX_DECAY_EXPONENT: Final = 100
 HALF_LIFE_NS: Final = 24 * 3600 * 10**9
 
 
 class Buckets(Protocol):
-    """How values fall into buckets 0 .. count - 1."""
+    """A mapping from values to buckets 0 .. count - 1."""
 
     @property
     def count(self) -> int: ...
@@ -33,7 +34,7 @@ class Buckets(Protocol):
 
 @dataclass(frozen=True)
 class LinearBuckets:
-    """Buckets of one size, up to and including the one of `max_value`."""
+    """Buckets of equal size, up to and including the bucket that contains `max_value`."""
 
     max_value: float
     bucket_size: float
@@ -41,7 +42,7 @@ class LinearBuckets:
 
     def __post_init__(self) -> None:
         if self.max_value <= 0 or self.bucket_size <= 0 or self.epsilon <= 0:
-            raise InputError(f"{self}: wanted a maximum, a size and an epsilon of more than 0")
+            raise InputError(f"{self}: expected max_value, bucket_size and epsilon above 0")
 
     @property
     def count(self) -> int:
@@ -65,7 +66,7 @@ class ExponentialBuckets:
 
     def __post_init__(self) -> None:
         if self.max_value <= 0 or self.first_bucket_size <= 0 or self.ratio <= 1 or self.epsilon <= 0:
-            raise InputError(f"{self}: wanted a maximum, a size and an epsilon of more than 0, a ratio of more than 1")
+            raise InputError(f"{self}: expected max_value, first_bucket_size and epsilon above 0, and ratio above 1")
 
     @property
     def count(self) -> int:
@@ -84,7 +85,10 @@ class ExponentialBuckets:
 
 
 def _power(base: float, exponent: int) -> float:
-    """By squaring, rounded at each step as Go does: C's power, which Python takes, may end a bucket a byte further."""
+    """Exponentiate by squaring, with the same rounding as Go.
+
+    Python uses C's pow, which can move a bucket boundary by one byte.
+    """
     power = 1.0
     while exponent:
         if exponent & 1:
@@ -99,14 +103,14 @@ MEMORY_BYTES: Final = ExponentialBuckets(1e12, 1e7)
 
 
 class DecayingHistogram:
-    """Weights by bucket; a sample weighs twice as much as one that is a half-life older.
+    """A weighted histogram in which a sample's weight halves with each half-life of age.
 
-    half_life_ns : None for one that forgets nothing
+    `half_life_ns=None` disables decay.
     """
 
     def __init__(self, buckets: Buckets, half_life_ns: int | None = HALF_LIFE_NS) -> None:
         if half_life_ns is not None and half_life_ns <= 0:
-            raise InputError(f"a half-life of {half_life_ns:,} ns; wanted more than 0")
+            raise InputError(f"half-life is {half_life_ns:,} ns; expected a value above 0")
         self.buckets = buckets
         self.half_life_ns = half_life_ns
         self._weights: npt.NDArray[np.float64] = np.zeros(buckets.count)
@@ -115,28 +119,28 @@ class DecayingHistogram:
 
     @property
     def empty(self) -> bool:
-        """Whether no bucket weighs as much as epsilon."""
+        """Whether every bucket weighs less than epsilon."""
         return not bool((self._weights >= self.buckets.epsilon).any())
 
     def add(self, value: float, weight: float, at_ns: int) -> None:
-        """Count a sample. Raises InputError for a negative weight."""
+        """Add a sample. Raises InputError if the weight is negative."""
         if not weight >= 0:
-            raise InputError(f"a sample of weight {weight!r}; wanted 0 or more")
+            raise InputError(f"sample weight is {weight!r}; expected 0 or more")
         decayed = weight * self._decay(at_ns)
         self._weights[self.buckets.find(value)] += decayed
         self._total += decayed
 
     def subtract(self, value: float, weight: float, at_ns: int) -> None:
-        """Take a sample away again, as when an interval's peak gives way to a higher one; never below nothing."""
+        """Remove a sample, such as an interval's peak that a higher peak replaces. Weights never become negative."""
         decayed, bucket = weight * self._decay(at_ns), self.buckets.find(value)
         self._weights[bucket] = self._less(float(self._weights[bucket]), decayed)
         self._total = self._less(self._total, decayed)
 
     def percentile(self, share: float) -> float:
-        """The end of the first bucket that has `share` of the weight below its end, 0 if empty.
+        """Return the end of the first bucket at which the cumulative weight reaches `quantile`, or 0 if empty.
 
-        The last bucket has no end, so its start stands for it. A share below 0 gives the end
-        of the first bucket that isn't empty, one above 1 that of the last.
+        The last bucket is unbounded, so its start is returned instead. A quantile below 0 selects the first non-empty
+        bucket, and a quantile above 1 selects the last.
         """
         filled = np.flatnonzero(self._weights >= self.buckets.epsilon)
         if not len(filled):
@@ -151,7 +155,7 @@ class DecayingHistogram:
         return self.buckets.start(min(bucket + 1, self.buckets.count - 1))
 
     def _less(self, amount: float, weight: float) -> float:
-        """What is left, and nothing for what rounding leaves: a share of just a half depends on the last digit."""
+        """Subtract a weight and drop any remainder below epsilon, because rounding residue can move the median."""
         left = amount - weight
         return left if left >= self.buckets.epsilon else 0.0
 
@@ -164,11 +168,11 @@ class DecayingHistogram:
         return float(2.0 ** ((at_ns - reference_ns) / self.half_life_ns))
 
     def _shift(self, at_ns: int, half_life_ns: int) -> int:
-        """Move the reference time near `at_ns`, by whole half-lives, so that weights change by powers of two alone."""
+        """Move the reference time near `at_ns` in whole half-lives, so that weights scale by exact powers of two."""
         rounded_ns = (at_ns + half_life_ns // 2) // half_life_ns * half_life_ns
         if self._reference_ns is not None:
             factor = 2.0 ** ((self._reference_ns - rounded_ns) // half_life_ns)
-            # As upstream, only those between the outermost that aren't empty: what lies beyond keeps its crumbs.
+            # As upstream, scale only from the first to the last non-empty bucket. Residues outside are unchanged.
             filled = np.flatnonzero(self._weights >= self.buckets.epsilon)
             if len(filled):
                 self._weights[filled[0] : filled[-1] + 1] *= factor
