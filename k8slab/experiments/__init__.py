@@ -1,4 +1,4 @@
-"""Experiments: schedule one policy, compare many, keep what makes a result again."""
+"""Experiments: run and compare policies, and record what is needed to reproduce a result."""
 
 from k8slab._lazy import lazy_getattr
 

@@ -1,4 +1,4 @@
-"""What a result was made from: enough to make it again, byte for byte."""
+"""Manifests, which record the inputs and settings needed to reproduce a result exactly."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _NEEDED: Final = {"versions", "cluster", "workload", "policies", "seeds", "order
 
 
 def versions() -> dict[str, str]:
-    """The versions of Python and of every package that a result may depend on."""
-    # k8slab's own is read from its source: it may run from a tree that isn't installed.
+    """Return the versions of Python and of the packages that can affect a result."""
+    # k8slab may run from a source tree without package metadata, so use __version__.
     packages = {name: metadata.version(name) for name in _PACKAGES}
     return {"k8slab": __version__, "python": platform.python_version(), **packages}
 
 
 def inputs(cluster: Cluster, workload: Workload) -> dict[str, Any]:
-    """What went in: hashes of the contents, sizes, and where they come from."""
+    """Return the content hash, size and source of the cluster and the workload."""
     return {
         "cluster": {"sha256": cluster.content_hash(), "nodes": len(cluster), "source": cluster.source},
         "workload": {"sha256": workload.content_hash(), "pods": len(workload), "source": workload.source},
@@ -42,20 +42,20 @@ def inputs(cluster: Cluster, workload: Workload) -> dict[str, Any]:
 
 
 def check_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Workload) -> None:
-    """InputError, naming which, unless these are the inputs that the manifest tells of."""
+    """Raise InputError if the cluster or the workload does not match the manifest."""
     found = inputs(cluster, workload)
     for kind, count in (("cluster", "nodes"), ("workload", "pods")):
         want, have = manifest[kind], found[kind]
         if want["sha256"] != have["sha256"]:
             raise InputError(
-                f"the {kind} is not the one of the manifest: it has {have[count]:,} {count} and the hash "
-                f"{have['sha256'][:12]}..., the manifest's has {want[count]:,} {count} and {want['sha256'][:12]}... "
+                f"the {kind} does not match the manifest: it has {have[count]:,} {count} and the hash "
+                f"{have['sha256'][:12]}...; expected {want[count]:,} {count} and {want['sha256'][:12]}... "
                 f"({want['source']})"
             )
 
 
 def differing_versions(manifest: Mapping[str, Any]) -> list[str]:
-    """One line for each package whose version is not the manifest's, as "numpy 2.4.1 (manifest: 2.3.0)"."""
+    """List the packages whose version differs from the manifest, as in "numpy 2.4.1 (manifest: 2.3.0)"."""
     now = versions()
     return [
         f"{name} {now.get(name, 'missing')} (manifest: {then})"
@@ -65,24 +65,24 @@ def differing_versions(manifest: Mapping[str, Any]) -> list[str]:
 
 
 def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
-    """A manifest from a mapping or a JSON file. InputError for anything else."""
+    """Load a manifest from a mapping or a JSON file. Raises InputError if it is not a comparison manifest."""
     if isinstance(manifest, Mapping):
         found: Any = dict(manifest)
     else:
         found = parse_json(read_text(manifest, what="the manifest"), str(manifest))
         forget_input(manifest)  # a rerun may be saved over the folder that its manifest came from
     if not isinstance(found, dict):
-        raise InputError(f"a comparison's manifest is a JSON object; found a {type(found).__name__}")
+        raise InputError(f"a comparison manifest must be a JSON object; found a {type(found).__name__}")
     missing = _NEEDED - set(found)
     if missing:
-        raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; is it that of a k8slab comparison?")
+        raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; expected the manifest of a k8slab comparison")
     return found
 
 
 def policies(manifest: Mapping[str, Any], own: Iterable[Policy] = ()) -> tuple[Policy, ...]:
-    """The manifest's policies, in its order: the user's own by name, the others put together from shipped plug-ins.
+    """Return the manifest's policies in order: those in `custom` by name, the others rebuilt from built-in plugins.
 
-    InputError for one that has a plug-in k8slab doesn't ship and isn't among `own`, or isn't alike.
+    Raises InputError if a policy with a custom plugin is missing from `custom`, or differs from the manifest.
     """
     given = {policy.name: policy for policy in own}
     return tuple(given.get(entry["name"]) or _rebuilt(entry) for entry in _checked(manifest["policies"], given))
@@ -96,13 +96,13 @@ def _checked(entries: list[dict[str, Any]], given: Mapping[str, Policy]) -> list
         here, there = plain(policy.arguments()), _without(entry, "summary")
         if here != there:
             changed = _changed_code(here, there)
-            what = f"the code of its plug-in {changed!r} has changed" if changed else f"{here}, there {there}"
-            raise InputError(f"the policy {policy.name!r} is not the one of the manifest: {what}")
+            what = f"the code of its plugin {changed!r} has changed" if changed else f"got {here}, expected {there}"
+            raise InputError(f"the policy {policy.name!r} does not match the manifest: {what}")
     return entries
 
 
 def _changed_code(here: Mapping[str, Any], there: Mapping[str, Any]) -> str | None:
-    """The first plug-in whose code differs, None if the two policies differ in anything else."""
+    """Return the first plugin whose code differs, or None if the policies differ in any other way."""
     ours, theirs = _plugins(here), _plugins(there)
     if [_without(plugin, "code_sha256") for plugin in ours] != [_without(plugin, "code_sha256") for plugin in theirs]:
         return None
@@ -127,7 +127,7 @@ def _rebuilt(entry: Mapping[str, Any]) -> Policy:
     foreign = [name for name in _plugin_names(entry) if name not in shipped]
     if foreign:
         raise InputError(
-            f"the policy {entry['name']!r} of the manifest has the plug-in {foreign[0]!r}, which k8slab doesn't ship: "
+            f"the policy {entry['name']!r} in the manifest uses the custom plugin {foreign[0]!r}: "
             f"pass the policy itself, as in rerun(..., policies=[...])"
         )
     return Policy(
@@ -157,17 +157,17 @@ def _plugin_names(entry: Mapping[str, Any]) -> list[str]:
 
 
 def _made(plugin: Mapping[str, Any], shipped: Mapping[str, Any]) -> Any:
-    """A shipped plug-in with the arguments that a manifest has of it."""
+    """Build a built-in plugin from its manifest entry."""
     arguments = {key: value for key, value in plugin.items() if key not in ("name", "weight")}
     try:
         if "strategy" not in arguments:
             return _read(shipped[plugin["name"]], arguments)
-        # NodeResourcesFit's strategy is told by its name, and what it weighs stands beside it.
+        # NodeResourcesFit stores its strategy by name, with the strategy's arguments in the same entry.
         own: dict[str, Any] = {key: arguments.pop(key) for key in ("resources", "shape") if key in arguments}
         strategy = _read(shipped[arguments.pop("strategy")], own)
         return replace(_read(shipped[plugin["name"]], arguments), strategy=strategy)
     except (KeyError, TypeError, ValueError) as error:
-        raise InputError(f"the manifest's plug-in {plugin['name']!r} can't be made: {error}") from error
+        raise InputError(f"cannot build the plugin {plugin['name']!r} from the manifest: {error}") from error
 
 
 def _read(kind: Any, arguments: Mapping[str, Any]) -> Any:
@@ -175,7 +175,7 @@ def _read(kind: Any, arguments: Mapping[str, Any]) -> Any:
 
 
 def described(policy: Policy) -> dict[str, Any]:
-    """A policy as a manifest has it: all that decides, and the sentence that the report has of it."""
+    """Return a policy's manifest entry: all of its settings, and its summary for the report."""
     return {**plain(policy.arguments()), "summary": policy.summary}
 
 
@@ -184,5 +184,5 @@ def _without(entry: Mapping[str, Any], left_out: str) -> dict[str, Any]:
 
 
 def plain(value: Any) -> Any:
-    """The same as JSON would give it back: tuples are lists, keys are text."""
+    """Round-trip a value through JSON, so that tuples become lists and keys become strings."""
     return json.loads(json.dumps(value))

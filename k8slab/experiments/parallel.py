@@ -1,4 +1,4 @@
-"""Long runs side by side, each in a process of its own: a process runs Python on one core at a time."""
+"""Run long tasks in worker processes, for Python code that the GIL would limit to one core."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 Task = TypeVar("Task")
 Result = TypeVar("Result")
-# A process takes about as long to begin: what is done sooner is better done here.
+# Starting a worker takes about this long, so shorter work is faster in the calling process.
 PATIENCE_S: Final = 4.0
 
 
@@ -34,18 +34,19 @@ def side_by_side(
     workers: int | None = None,
     tick: Callable[[], None] = lambda: None,
 ) -> Iterator[tuple[int, Result]]:
-    """Each task's number and what comes of it, as they end.
+    """Yield the index and the result of each task, in order of completion.
 
-    workers : processes, 1 for this one alone; None for one a core, as soon as this one has worked for some seconds
-    tick    : called now and then while others work
+    workers : the number of processes. 1 runs all tasks in this process. None starts here and adds one process per core
+        after a few seconds
+    tick : called periodically while waiting for the workers
 
-    Raises InputError for less than one worker, K8slabError if one died, and what a task raises. Who stops listening
-    ends them all.
+    Raises InputError if `workers` is less than 1 and K8slabError if a worker dies. Exceptions from tasks propagate.
+    Closing the iterator kills the workers.
     """
     from loky import cpu_count
 
     if workers is not None and workers < 1:
-        raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
+        raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
     WORKERS.check(workers, "workers")
     left = deque(enumerate(tasks))
     helpers = _Helpers(call, left, workers or cpu_count())
@@ -72,7 +73,7 @@ def _end(timer: Timer) -> None:
 
 
 class _Helpers(Generic[Task, Result]):
-    """Processes that take over what nobody has begun yet."""
+    """Worker processes that take over the tasks that have not started."""
 
     def __init__(self, call: Callable[[Task], Result], left: deque[tuple[int, Task]], count: int) -> None:
         self._call = call
@@ -83,8 +84,9 @@ class _Helpers(Generic[Task, Result]):
         self._pipe_ends: tuple[Connection, ...] = ()
 
     def take_over(self) -> None:
-        """Nothing where one process is enough, or this machine allows no other."""
-        # Unlike Python's own they need no `if __name__ == "__main__"`, and take classes that a notebook defines.
+        """Submit all pending tasks, unless one process is enough or the system cannot start processes."""
+        # Unlike multiprocessing, loky needs no `if __name__ == "__main__"` and can pickle classes defined in a
+        # notebook.
         from loky import ProcessPoolExecutor
 
         count = min(self._count, len(self._left))
@@ -101,7 +103,7 @@ class _Helpers(Generic[Task, Result]):
                 self._taken[self._pool.submit(self._call, task)] = number, task
 
     def results(self, tick: Callable[[], None]) -> Iterator[tuple[int, Result]]:
-        """What they found, as they find it."""
+        """Yield the results in order of completion."""
         waiting = set(self._taken)
         while waiting:
             done, waiting = wait(waiting, timeout=0.2, return_when=FIRST_COMPLETED)
@@ -110,14 +112,14 @@ class _Helpers(Generic[Task, Result]):
                 number, task = self._taken[future]
                 try:
                     yield number, future.result()
-                except PicklingError:  # it can't leave this process
+                except PicklingError:  # the task cannot be sent to a worker, so run it here
                     yield number, self._call(task)
                 except BrokenProcessPool as error:
-                    text = "a worker process died, for want of memory or by a kill: try fewer workers"
+                    text = "a worker process ran out of memory or was killed; try fewer workers"
                     raise K8slabError(text) from error
 
     def end(self) -> None:
-        """Whatever they are at."""
+        """Kill the workers, even if they are busy."""
         if self._pool is not None:
             self._pool.shutdown(kill_workers=True)
         for pipe_end in self._pipe_ends:
@@ -137,11 +139,11 @@ def _exit_with_parent(pipe: Connection) -> None:
 
 @contextmanager
 def _interrupts_for_others() -> Iterator[None]:
-    """Processes that begin meanwhile never hear of Ctrl-C, where the system can tell them: this one ends them."""
+    """Block SIGINT where supported, so that workers started in the block ignore Ctrl-C. The parent stops them."""
     if not hasattr(signal, "pthread_sigmask"):
         yield
         return
-    # Python's own helper, which would begin with the first of them and have this thread hear of Ctrl-C again.
+    # Start the resource tracker first: starting it with the first worker would unblock SIGINT in this thread.
     resource_tracker.ensure_running()
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:

@@ -1,4 +1,4 @@
-"""How far a long piece of work is: a bar in a terminal, a line in a notebook, or nothing."""
+"""Progress display: a bar in a terminal, a text line in a notebook, and nothing elsewhere."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 from k8slab.kernels._numba import compile_notice
 
-# Work that ends sooner shows nothing: a bar that flashes by only disturbs.
+# Shorter work shows no bar, because a bar that only flashes is distracting.
 PATIENCE_S: Final = 2.0
 REDRAW_S: Final = 0.25
 _WIDTH: Final = 30
@@ -24,9 +24,10 @@ class _Drawing(Protocol):
 
 
 class ProgressBar:
-    """Counts steps; shows them with the time left once the work has lasted two seconds.
+    """Counts steps, and shows them with the remaining time once the work has lasted two seconds.
 
-    One thread calls it, but for `say_compiling`. In a terminal it draws on stderr, so that stdout is for results alone.
+    Only `announce_compilation` may be called from other threads. In a terminal the bar is drawn on stderr, which leaves
+    stdout for results.
     """
 
     def __init__(self, label: str, total: int, *, silent: bool = False, told: bool = False) -> None:
@@ -39,33 +40,33 @@ class ProgressBar:
         self._drawing: _Drawing | None = None
 
     def advance(self, steps: int = 1) -> None:
-        """So many more steps are done."""
+        """Add to the number of completed steps."""
         self._done += steps
         self.tick()
 
     def reach(self, done: int) -> None:
-        """So many steps are done in all."""
+        """Set the number of completed steps."""
         self._done = done
         self.tick()
 
     def tick(self) -> None:
-        """Show how far it is, if the work lasts long enough for anyone to wonder."""
+        """Redraw the bar if the initial delay has passed."""
         if self._drawing is None and not self._silent and time.monotonic() - self._started >= PATIENCE_S:
             self._open()
         if self._drawing is not None:
             self._drawing.update(self._done)
 
     def say(self, message: str) -> None:
-        """One line for the reader."""
+        """Print one line, unless the bar is silent."""
         if not self._silent:
             self._open()
             assert self._drawing is not None
             self._drawing.say(message)
 
     def say_compiling(self) -> None:
-        """Kernels have to be compiled first, which nothing else would explain: one line even where no bar is drawn.
+        """Report that kernels are being compiled, once per process.
 
-        Only the first time in a process: who has read it once knows what the next wait is.
+        The delay would otherwise be unexplained, so a silent bar also reports it if `announce` is set.
         """
         global _compiling_said
         if _compiling_said or (self._silent and not self._told):
@@ -76,7 +77,7 @@ class ProgressBar:
         self.say(compile_notice.MESSAGE)
 
     def close(self) -> None:
-        """Leave the bar as it stands."""
+        """Stop drawing the bar."""
         if self._drawing is not None:
             self._drawing.close()
             self._drawing = None
@@ -92,11 +93,11 @@ class _RichBar:
         from rich import progress
         from rich.console import Console
 
-        # The time passed moves while the first step compiles and nothing else does.
+        # The elapsed time keeps moving while the first step compiles.
         self._bar = progress.Progress(
             progress.TextColumn("{task.description}", markup=False),
             progress.BarColumn(_WIDTH), progress.MofNCompleteColumn(),
-            progress.TimeElapsedColumn(), progress.TextColumn("passed,"),
+            progress.TimeElapsedColumn(), progress.TextColumn("elapsed,"),
             progress.TimeRemainingColumn(compact=True), progress.TextColumn("left"),
             console=Console(stderr=True), transient=True,
         )
@@ -114,9 +115,9 @@ class _RichBar:
 
 
 class _NotebookLine:
-    """A line of text that is written over, and gone in the end.
+    """A line of text that is updated in place and removed at the end.
 
-    rich would want ipywidgets here, and warn where they are missing.
+    rich needs ipywidgets in a notebook, and warns if it is missing.
     """
 
     def __init__(self, label: str, total: int, started: float) -> None:
@@ -141,13 +142,13 @@ class _NotebookLine:
         print(message)
 
     def close(self) -> None:
-        # Nothing is left of it in the notebook, as in a terminal.
+        # Remove the line, like the transient bar in a terminal.
         self._line.update({}, raw=True)
 
     def _text(self, elapsed: float) -> str:
         filled = _WIDTH * self._done // self._total
         left = f", {elapsed * (self._total - self._done) / self._done:,.0f} s left" if self._done else ""
-        left = f", {elapsed:,.0f} s passed{left}"
+        left = f", {elapsed:,.0f} s elapsed{left}"
         return f"{self._label} {'█' * filled}{'░' * (_WIDTH - filled)} {self._done}/{self._total}{left}"
 
 
@@ -162,9 +163,9 @@ class _Text(str):
 def progress_bar(
     label: str, total: int, *, show: bool = True, told: bool | None = None
 ) -> Iterator[ProgressBar]:
-    """A bar for a `with` block; a silent one where nobody looks: no terminal and no notebook, or show=False.
+    """Provide a bar for a `with` block. It is silent if `show` is False or there is no terminal or notebook.
 
-    told : whether a silent one says that kernels are compiled, on stderr; as `show` if not given
+    announce : whether a silent bar reports kernel compilation on stderr; by default the value of `show`
     """
     silent = not (show and (sys.stderr.isatty() or in_notebook()))
     bar = ProgressBar(label, total, silent=silent, told=show if told is None else told)

@@ -1,28 +1,24 @@
-"""What a handful of seeds can tell: intervals, paired differences, and when to say "not distinguishable".
+"""Confidence intervals and paired significance tests for a small number of seeds.
 
-Two policies that saw the same pods in the same order are compared seed by seed: what the
-order did to both cancels in the difference, so ten seeds tell more than a hundred unpaired
-ones. Two things are computed from the differences, and a difference is called one only
-where both agree:
+Policies that ran on the same pods in the same order are compared seed by seed. The effect of the order cancels in the
+difference, so ten paired seeds can be more informative than a hundred unpaired ones. A difference is reported as
+significant only if two methods agree:
 
-* an interval for its mean: the bootstrap's expanded percentile interval (Efron & Tibshirani,
+* A confidence interval for the mean difference: the expanded percentile bootstrap interval (Efron & Tibshirani,
   "An Introduction to the Bootstrap", 1993, §13; widened for small samples as in Hesterberg,
   "What Teachers Should Know About the Bootstrap", The American Statistician 69(4), 2015,
-  §5.3). At ten seeds the plain percentile interval covers 90 % instead of 95 %;
-* the sign-flip test (Efron & Tibshirani §15): were the policies alike, each difference could as
-  well have had the other sign. Its p-values are corrected for the number of policies compared
-  with one baseline by Holm's method (Scandinavian Journal of Statistics 6, 1979). Intervals
-  are not corrected: each stands for its own comparison.
+  §5.3). With ten seeds, the plain percentile interval has a coverage of 90 % instead of 95 %.
+* The sign-flip test (Efron & Tibshirani §15). Under the null hypothesis, each difference is equally likely to have
+  either sign. Holm's method (Scandinavian Journal of Statistics 6, 1979) corrects the p-values for the number of
+  policies compared with one baseline. The intervals are not corrected.
 
-Runs that the seed does not affect are copies of one result, not replicates. The difference between two such
-results is exact, and has no interval and no p-value.
+Runs that the seed does not affect are copies of one result, not replicates. The difference between two such results is
+exact, and has no interval and no p-value.
 
-The corrections are made within one metric; who looks at many metrics should expect a chance
-finding or two.
+The correction applies within one metric. Across many metrics, expect an occasional false positive.
 
-A policy that is called the best because of these very seeds has had luck, too. `behind_best` allows for that: were
-some policies alike, their values of a seed could as well have been dealt otherwise among them, and the best of so many
-would still lead by something (a permutation test of the range, stepping down from the policy that is farthest behind).
+Selecting the best policy on the same seeds biases its lead upward. `behind_best` accounts for this with a step-down
+permutation test of the range, starting from the policy that is farthest behind.
 """
 
 from __future__ import annotations
@@ -41,7 +37,7 @@ Verdict = Literal["higher", "lower", "equal", "not distinguishable", "too few se
 CONFIDENCE: Final = 0.95
 RESAMPLES: Final = 10_000
 _RESAMPLED_FROM: Final = 5
-# 2**16 sign patterns are all tried, in 10 ms; with more seeds as many are drawn.
+# All 2**16 sign patterns are enumerated in 10 ms. With more seeds, that many patterns are sampled.
 _EXACT_UP_TO: Final = 16
 _DEALS: Final = 4_000
 _BATCH_VALUES: Final = 2**21
@@ -49,9 +45,14 @@ _BATCH_VALUES: Final = 2**21
 
 @dataclass(frozen=True)
 class Interval:
-    """A mean and the interval that holds the true one with the stated confidence.
+    """A sample mean with its confidence interval.
 
-    `low` and `high` are NaN for a single value, which says nothing of its spread.
+    Attributes
+    ----------
+    mean : float
+        The sample mean.
+    low, high : float
+        The bounds of the interval. They are NaN for a single value, which gives no estimate of the spread.
     """
 
     mean: float
@@ -59,18 +60,23 @@ class Interval:
     high: float
 
     def holds(self, value: float) -> bool:
-        """Whether the interval can't rule this value out; a NaN interval rules out nothing."""
+        """Return whether the interval contains a value. An interval with NaN bounds contains every value."""
         return not (value < self.low or value > self.high)
 
 
 @dataclass(frozen=True)
 class Difference:
-    """How a policy differs from the baseline over the same seeds.
+    """The difference between a policy and the baseline over the same seeds.
 
-    interval : of the mean of the paired differences, policy minus baseline
-    p_value  : two-sided sign-flip test, Holm-corrected over the policies tested; NaN for an exact difference
-    verdict  : "higher" or "lower" where interval and test agree; "equal" if every seed gave
-               the same value; "too few seeds" where no outcome could have passed the test
+    Attributes
+    ----------
+    interval : Interval
+        The mean of the paired differences, policy minus baseline, with its confidence interval.
+    p_value : float
+        From the two-sided sign-flip test, Holm-corrected over the tested policies. NaN for an exact difference.
+    verdict : {"higher", "lower", "equal", "not distinguishable", "too few seeds"}
+        "higher" or "lower" if the interval and the test agree, "equal" if the difference is zero for every seed, and
+        "too few seeds" if no outcome could have been significant.
     """
 
     interval: Interval
@@ -79,7 +85,7 @@ class Difference:
 
     @property
     def distinguishable(self) -> bool:
-        """The policies differ, as far as these seeds can tell."""
+        """Whether the verdict is "higher" or "lower"."""
         return self.verdict in ("higher", "lower")
 
 
@@ -90,15 +96,27 @@ def _batches(resamples: int, width: int) -> Iterator[int]:
 
 
 def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, seed: int = 0) -> Interval:
-    """The mean of a sample and its expanded percentile bootstrap interval; of fewer than five values Student's.
+    """Return the mean of a sample with its expanded percentile bootstrap interval.
 
-    values : [n], finite. The same values and seed give the same interval. If all are equal
-    the interval is that one point.
+    Parameters
+    ----------
+    values : array-like of shape (n,)
+        Finite values. If all are equal, the interval is that one point.
+    confidence : float, default 0.95
+        The confidence level.
+    seed : int, default 0
+        The seed for resampling. The same values and seed give the same interval.
 
-    The percentile interval of the mean is too narrow by sqrt((n - 1) / n) and by using the
-    normal's quantiles where Student's t are due; taking it at the level
-    Phi(-sqrt(n / (n - 1)) * t) makes up for both. Of two to four values not even the whole range, which is the most
-    that resamples reach, holds the true mean often enough.
+    Returns
+    -------
+    Interval
+        The bootstrap interval, or Student's t interval for fewer than five values.
+
+    Notes
+    -----
+    The plain percentile interval is too narrow: by a factor of sqrt((n - 1) / n), and because it uses normal instead of
+    Student's t quantiles. Taking it at the level Phi(-sqrt(n / (n - 1)) * t) corrects both. With two to four values,
+    even the sample range, which bounds all resampled means, has too little coverage.
     """
     from scipy.special import ndtr, stdtrit
 
@@ -121,9 +139,9 @@ def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, see
 
 
 def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
-    """The chance of a mean at least this far from 0 if every sign were a coin's.
+    """Return the two-sided p-value of the sign-flip test for a mean difference of zero.
 
-    Exact up to 16 differences, else from 65,536 draws of signs. Never below 2 / 2**n.
+    The test is exact for up to 16 differences, where p is at least 2 / 2**n. Otherwise it samples 65,536 sign patterns.
     """
     sample = np.asarray(differences, dtype=np.float64)
     n = len(sample)
@@ -134,28 +152,29 @@ def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
         sums = np.concatenate([rng.choice((-1.0, 1.0), (size, n)) @ sample for size in _batches(2**_EXACT_UP_TO, n)])
         sums[0] = sample.sum()  # the observed signs are one of the outcomes, so p is never 0
     observed = abs(sample.sum())
-    # Sums that are equal on paper differ in their last bits; they count as equally far.
+    # Mathematically equal sums can differ in their last bits, and must count as equally extreme.
     slack = 1e-9 * np.abs(sample).sum()
     return float(np.mean(np.abs(sums) >= observed - slack))
 
 
 def range_p(values: Floats, gap: float, *, seed: int = 0) -> float:
-    """The chance that the best and the worst mean are at least so far apart if each seed's values were dealt anew.
+    """Return the probability that the policy means span at least `gap` if each seed's values are permuted.
 
     values : float64[K, S]  a metric by policy and seed
     """
     rng = np.random.default_rng(seed)
     copies = (np.broadcast_to(values.T, (size, *values.T.shape)) for size in _batches(_DEALS, values.size))
     means = np.concatenate([rng.permuted(batch, axis=2).mean(axis=1) for batch in copies])
-    # Sums that are equal on paper differ in their last bits; what was observed is one of the outcomes.
+    # Allow for rounding error in equal sums, and count the observed outcome as one of the permutations.
     far = np.ptp(means, axis=1) >= gap - 1e-9 * float(np.abs(values).max(initial=0.0))
     return float((1 + far.sum()) / (1 + _DEALS))
 
 
 def behind_best(values: Floats, best: int, *, confidence: float = CONFIDENCE) -> npt.NDArray[np.bool_]:
-    """bool[K]: which policies can be told from the one that these very values say is the best.
+    """Return bool[K]: which policies are significantly worse than the best, selected on the same values.
 
-    values : float64[K, S]  a metric by policy and seed. best : its row
+    values : float64[K, S]  a metric by policy and seed
+    best : the row of the best policy
     """
     means = values.mean(axis=1)
     gaps = np.abs(means - means[best])
@@ -168,7 +187,7 @@ def behind_best(values: Floats, best: int, *, confidence: float = CONFIDENCE) ->
 
 
 def holm(p_values: npt.ArrayLike) -> Floats:
-    """p-values corrected for how many there are: the k-th smallest times m - k + 1, never falling, at most 1.
+    """Apply Holm's correction: multiply the k-th smallest of m p-values by m - k + 1, keep the order, and cap at 1.
 
     >>> holm([0.01, 0.04, 0.03]).tolist()
     [0.03, 0.06, 0.06]
@@ -181,7 +200,7 @@ def holm(p_values: npt.ArrayLike) -> Floats:
 
 
 def seeds_needed(comparisons: int, *, confidence: float = CONFIDENCE) -> int:
-    """The fewest seeds with which the test can tell anything apart in so many comparisons.
+    """Return the fewest seeds with which the corrected test can be significant in this many comparisons.
 
     >>> seeds_needed(1), seeds_needed(9)
     (6, 9)

@@ -40,7 +40,7 @@ def _ranking(comparison: Comparison, best: str) -> list[str]:
         seeds = comparison.paired_seeds
         few = "one seed is" if seeds == 1 else f"{seeds} seeds are"
         needed = f"{len(gaps) + 1} policies need at least {seeds_needed(int(tested.sum()))}"
-        return [f"{_lead(comparison, best)}, but {few} too few to tell the policies apart: {needed}."]
+        return [f"{_lead(comparison, best)}, but {few} too few to distinguish the policies: {needed}."]
     # The winner was selected on these same seeds, so it must lead by more than the luckiest of equal policies would.
     names = [best, *gaps.index[tested]]
     wide = comparison.frame.pivot_table(comparison.headline, "seed", "policy").dropna()[names]
@@ -87,7 +87,7 @@ def _placed(comparison: Comparison) -> pd.Series:
 
 
 def _placing_fewer(comparison: Comparison, best: str) -> list[str]:
-    """The policies whose node count is not comparable with the winner's, because they place fewer pods."""
+    """Return the policies that place fewer pods than the winner, so that their node count is not comparable."""
     placed = _placed(comparison)
     return list(placed.index[placed < placed[best]]) if comparison.headline in NODE_COUNTS else []
 

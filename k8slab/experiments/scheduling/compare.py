@@ -207,12 +207,15 @@ def rerun(
     if not _has_hash(result, asked["result"]["sha256"]):
         differing = manifests.differing_versions(asked)
         reason = f"versions differ: {', '.join(differing)}" if differing else "the versions are the same"
-        warnings.warn(f"the result is not the one of the manifest; {reason}", RuntimeWarning, stacklevel=2)
+        warnings.warn(f"the result does not match the manifest; {reason}", RuntimeWarning, stacklevel=2)
     return result
 
 
 def _has_hash(result: Comparison, sha256: str) -> bool:
-    """The hash covers the `path` column, and older manifests record "stepwise" for a GpuDevices filter of the user."""
+    """Return whether the result has this content hash.
+
+    The hash covers the `path` column, and older manifests record "stepwise" for a user's GpuDevices filter.
+    """
     if result.content_hash() == sha256:
         return True
     names = {policy.name for policy in result.policies if "GpuDevices" in policy.plugin_names} - {*gpu_policy_names()}
@@ -221,7 +224,7 @@ def _has_hash(result: Comparison, sha256: str) -> bool:
 
 
 def _current_metrics(runner: Runner) -> dict[str, float] | None:
-    # After departures, the final state holds other pods than the current placement does.
+    # After departures, the final state and the current placement hold different pods.
     placement = current_placement(runner.cluster, runner.workload) if runner.departures is None else None
     if placement is None:
         return None
@@ -241,7 +244,7 @@ def _check_runnable(cluster: Cluster, workload: Workload, workers: int | None) -
 
 
 def _default_policies(cluster: Cluster, workload: Workload, gpu_model: GpuModel) -> tuple[str, ...]:
-    """FGD always places per device, so it would be at a disadvantage among pooled policies."""
+    """Return the default policies. FGD always places per device, so it is omitted under the pooled GPU model."""
     return (*policy_names(), "fgd") if gpu_model == "devices" and suits_fgd(cluster, workload) else policy_names()
 
 

@@ -45,14 +45,26 @@ _DIFFERENCES: Final = (
 
 @dataclass(frozen=True, eq=False)
 class Comparison:
-    """The result of `compare`.
+    """The metrics of several policies over several seeds, as returned by `compare`.
 
     After an interruption it holds the finished runs, and statistics use the seeds that all policies completed.
 
     Attributes
     ----------
-    cluster, workload, policies, seeds, order, departures, baseline, daemons_first, node_order, gpu_model
-        The arguments of `compare`.
+    cluster : Cluster
+        The nodes, in their original order.
+    workload : Workload
+        The pods that were placed.
+    policies : tuple of Policy
+        The compared policies.
+    seeds : tuple of int
+        The requested seeds.
+    order : {"shuffled", "given"}
+        Whether each seed shuffled the arrival order.
+    departures : ndarray of shape (pods,) or None
+        The departures for the order of the workload; see `schedule`. None if no pod departs.
+    baseline : str
+        The name of the reference policy for `differences`.
     dominant : str
         The resource with the highest ratio of workload requests to cluster capacity.
     frame : DataFrame
@@ -60,9 +72,23 @@ class Comparison:
     curves : DataFrame
         Allocation against arrived demand, per policy and seed.
     timings : DataFrame
-        The duration of each run, which is the only part that is not reproducible.
-    current : mapping of str to float, or None
+        The duration of each run in seconds, which is the only part that is not reproducible.
+    daemons_first : bool, default False
+        Whether DaemonSet and static pods arrived first in shuffled orders.
+    node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
+        The order of the nodes in each run.
+    gpu_model : {"devices", "pooled"}, default "pooled"
+        How GPU requests were checked; see `compare`.
+    current : mapping of str to float, optional
         The metrics of the current placement, if the workload consists of the running pods of a dump.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> cluster, workload = k8slab.Cluster.synthetic(20), k8slab.Workload.synthetic(200)
+    >>> result = k8slab.compare(cluster, workload, ["first-fit", "best-fit"], range(2))
+    >>> result.summary("placed")[["policy", "mean"]].values.tolist()
+    [['first-fit', 200.0], ['best-fit', 200.0]]
     """
 
     CURRENT: ClassVar[str] = CURRENT
@@ -88,7 +114,7 @@ class Comparison:
 
     @property
     def metrics(self) -> list[str]:
-        """The frame's columns that are measured."""
+        """The names of the metric columns of `frame`."""
         known = ("policy", "seed", "pods", "path")
         return [str(column) for column in self.frame.columns if column not in known]
 
@@ -208,14 +234,20 @@ class Comparison:
         return cache["_sensitivity"].copy()
 
     def answer(self) -> str:
-        """Summarize the result in a few sentences."""
+        """Summarize the result in a few sentences.
+
+        Returns
+        -------
+        str
+            The best policy, the policies that cannot be distinguished from it, and its lead over the baseline.
+        """
         from k8slab.experiments.scheduling.answer import answer
 
         return answer(self)
 
     @property
     def plot(self) -> ComparisonPlots:
-        """The plots of a comparison: allocation(), ..."""
+        """The plotting methods, such as `allocation()`."""
         from k8slab.analysis.plots import ComparisonPlots
 
         return ComparisonPlots(self)
@@ -251,7 +283,13 @@ class Comparison:
         )  # fmt: skip
 
     def manifest(self) -> dict[str, Any]:
-        """Return the settings and hashes that `rerun` needs, as JSON-compatible data."""
+        """Return the settings and hashes that `rerun` needs.
+
+        Returns
+        -------
+        dict
+            JSON-compatible data: package versions, input hashes, policies, seeds, options, notices and the result hash.
+        """
         return {
             "kind": "comparison",
             "versions": manifests.versions(),
@@ -270,7 +308,13 @@ class Comparison:
         }
 
     def content_hash(self) -> str:
-        """SHA-256 of the frame and curves: the same run gives the same hash."""
+        """Return a hash of `frame` and `curves`. Repeating a comparison gives the same hash.
+
+        Returns
+        -------
+        str
+            The SHA-256 digest in hexadecimal.
+        """
         digest = hashlib.sha256()
         # The hashes in stored manifests do not cover the consolidation metrics.
         for frame in (self.frame.drop(columns=list(CONSOLIDATION_METRICS), errors="ignore"), self.curves):
@@ -278,15 +322,39 @@ class Comparison:
         return digest.hexdigest()
 
     def save(self, folder: str | Path) -> list[Path]:
-        """Write runs.csv, curves.csv, summary.csv, differences.csv and manifest.json; the paths written.
+        """Write runs.csv, curves.csv, summary.csv, differences.csv and manifest.json.
 
-        OutputError if the folder can't be made or written.
+        Parameters
+        ----------
+        folder : str or Path
+            The output folder. It is created if it does not exist.
+
+        Returns
+        -------
+        list of Path
+            The files written.
+
+        Raises
+        ------
+        OutputError
+            If the folder cannot be created or written.
         """
         with OutputFolder(folder) as output:
             return self.write_tables(output)
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
-        """Add the files of `save` to `output`, an open OutputFolder, and return their paths."""
+        """Add the files of `save` to an open output folder.
+
+        Parameters
+        ----------
+        output : OutputFolder
+            The folder, inside its `with` block.
+
+        Returns
+        -------
+        list of Path
+            The paths of the files.
+        """
         baselines = [self.baseline] if self.current is None else [self.baseline, CURRENT]
         differences = [row for name in baselines for row in self.differences(name).itertuples(index=False)]
         texts = {
@@ -299,11 +367,25 @@ class Comparison:
         return [output.write_text(name, text) for name, text in texts.items()]
 
     def to_html(self, path: str | Path, *, recipe: str | None = None) -> Path:
-        """Write the report: one HTML file that needs no other, to read, print and send.
+        """Write the report as one self-contained HTML file.
 
-        recipe : Python that loads `cluster` and `workload`, for the code that the report ends with
+        Parameters
+        ----------
+        path : str or Path
+            The file to write.
+        recipe : str, optional
+            Python code that loads `cluster` and `workload`. It is included in the code listing at the end of the
+            report.
 
-        OutputError if it can't be written.
+        Returns
+        -------
+        Path
+            The file written.
+
+        Raises
+        ------
+        OutputError
+            If the file cannot be written.
         """
         from k8slab.analysis.scheduling.report import render
 
@@ -362,7 +444,7 @@ class Comparison:
 
     @functools.cached_property
     def _paired(self) -> Mapping[str, pd.DataFrame]:
-        """By metric: a row a seed that every policy has seen, a column a policy."""
+        """For each metric, a frame with one row per seed that all policies completed and one column per policy."""
         wide = self.frame.pivot_table(index="seed", columns="policy", values=self.metrics, aggfunc="first")
         complete = wide["placed"].reindex(columns=self._names).notna().all(axis="columns")
         return {metric: wide.loc[complete, metric].reindex(columns=self._names) for metric in self.metrics}
@@ -371,7 +453,7 @@ class Comparison:
     def _summary(self) -> pd.DataFrame:
         rows = []
         shared = self.frame["seed"].isin(self._paired["placed"].index)
-        # An interrupted comparison may have seen some seeds with some policies alone.
+        # After an interruption, some seeds may have run with only some of the policies.
         for policy, runs in (self.frame[shared] if shared.any() else self.frame).groupby("policy", sort=False):
             for metric in self.metrics:
                 found = statistics.bootstrap_mean(runs[metric].to_numpy(float))
@@ -380,5 +462,5 @@ class Comparison:
 
 
 def _rounded(interval: statistics.Interval) -> tuple[float, float, float]:
-    """To the 6 decimals that the values have, so that no sum's last bits are seen."""
+    """Round to the 6 decimals of the metrics, which hides floating-point error in the sums."""
     return round(interval.mean, 6), round(interval.low, 6), round(interval.high, 6)

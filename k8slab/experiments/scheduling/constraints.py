@@ -1,4 +1,4 @@
-"""What keeps a pod away from nodes, one by one: the things that someone could lift, and the words for them."""
+"""The individual constraints that can keep a pod off a node, and their descriptions."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ SHIPPED: Final = (
     InterPodAffinity, GpuDevices, GpuDeviceFit, GpuModelFit,
 )  # fmt: skip
 _SHOWN: Final = 3
-# Taints by which a node's state is known: whoever lifts them mends the node.
+# Taints that reflect a node's state. Restoring the node removes them.
 _MENDED: Final = {
     "node.kubernetes.io/unschedulable": "were uncordoned",
     "node.kubernetes.io/not-ready": "were ready",
@@ -52,26 +52,36 @@ _MENDED: Final = {
 
 @dataclass(frozen=True)
 class Constraint:
-    """One thing that keeps a pod away from nodes, and that someone could lift.
+    """One constraint that keeps a pod off some nodes and that could be relaxed.
 
-    kind   : see below
-    value  : what is lifted: a label, a term, a resource's name, ...
-    what   : the same in words, as in frames
-    lifted : as it stands after "if": "it tolerated {dedicated: gpu}"; of requests and pods all but the amount
+    Attributes
+    ----------
+    kind : str
+        One of the kinds listed below.
+    value : object
+        The item to relax, such as a label, an affinity term or a resource name.
+    what : str
+        The value as text, as it appears in frames.
+    lifted : str
+        The relaxation as a clause that follows "if", such as "it tolerated {dedicated: gpu}". For the kinds "request"
+        and "pods" it omits the amount.
 
-    What lifting it means:
-      scheduling gates            they are gone
-      node name, node selector, node affinity, host port, affinity, anti-affinity
-                                  the pod doesn't say it: one label, port or term, or all of its node affinity
-      taint                       the pod tolerates this key and value, whatever the effect
-      request                     the pod asks on each node for no more of the resource than is free there; of GPUs
-                                  that are told apart, than some of them can give it
-      gpu model                   the pod accepts any
-      pods                        the node allows as many pods as it has and this one
-      spread, default spread      ScheduleAnyway instead of DoNotSchedule
-      existing anti-affinity      no pod that is there has the term
-      added node affinity         the profile adds none
-      filter                      the policy hasn't this filter of the user's
+    Notes
+    -----
+    Relaxing a constraint has the following meaning, by kind:
+
+    - scheduling gates: the gates are removed.
+    - node name, node selector, node affinity, host port, affinity, anti-affinity: the pod drops its node name, one
+      label, port or term, or its entire required node affinity.
+    - taint: the pod tolerates this key and value, with any effect.
+    - request: on each node, the pod requests at most the free amount of the resource. If GPUs are tracked per device,
+      this is the amount that the devices can provide to one pod.
+    - gpu model: the pod accepts any GPU model.
+    - pods: the node's pod limit is raised to admit this pod.
+    - spread, default spread: ScheduleAnyway replaces DoNotSchedule.
+    - existing anti-affinity: no existing pod has the term.
+    - added node affinity: the profile adds no required node affinity.
+    - filter: the policy omits this custom filter.
     """
 
     kind: str
@@ -81,20 +91,20 @@ class Constraint:
 
     @property
     def resource(self) -> str:
-        """The resource that is lifted, "" if it is something else."""
+        """The resource of a "request" or "pods" constraint; "" for other kinds."""
         return str(self.value) if self.kind in ("request", "pods") else ""
 
 
-# A set of constraints that are lifted together.
+# A set of constraints that are relaxed together.
 Lifted = frozenset[Constraint]
 
 
 class Constraints:
-    """All that may keep one pod away from nodes under a policy.
+    """All constraints that can keep one pod off a node under a policy.
 
-    all      : in the order of kube-scheduler's filters, users' filters last
-    rows     : of taints, gates and existing pods' terms the rows of the nodes that they refuse
-    promised : whether a nominated pod has an anti-affinity term that means this one
+    all : in the order of kube-scheduler's filters, with custom filters last
+    rows : for taints, gates and the terms of existing pods, the rows of the nodes that each one rejects
+    matched_by_nominated : whether an anti-affinity term of a nominated pod matches this pod
     """
 
     def __init__(self, policy: Policy, nodes: NodeColumns, pods: PodColumns) -> None:
@@ -108,7 +118,7 @@ class Constraints:
         self.all = tuple(dict.fromkeys(self._found()))
 
     def of_kind(self, *kinds: str) -> list[Constraint]:
-        """Those of these kinds."""
+        """Return the constraints of the given kinds."""
         return [item for item in self.all if item.kind in kinds]
 
     def _filter(self, kind: type[P]) -> P | None:
@@ -133,7 +143,7 @@ class Constraints:
             self.rows[gates] = np.flatnonzero(self._nodes.alive)
             yield gates
         if spec.node_name and self._filter(NodeName) is not None:
-            yield Constraint("node name", spec.node_name, spec.node_name, f"it didn't name {spec.node_name}")
+            yield Constraint("node name", spec.node_name, spec.node_name, f"it did not set nodeName to {spec.node_name}")
 
     def _about_nodes(self) -> Iterator[Constraint]:
         plugin, spec = self._filter(NodeAffinity), self._spec
@@ -141,7 +151,7 @@ class Constraints:
             return
         for key, value in spec.node_selector:
             what = f"{key}={value}"
-            yield Constraint("node selector", (key, value), what, f"its node selector didn't ask for {what}")
+            yield Constraint("node selector", (key, value), what, f"its node selector did not require {what}")
         if spec.node_required is not None:
             yield Constraint("node affinity", True, "required", "it had no required node affinity")
         if plugin.added_required is not None:
@@ -153,14 +163,14 @@ class Constraints:
         if self._filter(NodeResourcesFit) or self._filter(GpuDeviceFit):
             for name, asked in zip(self._nodes.schema.names, self._pods.requests[0].tolist(), strict=True):
                 if asked > 0:
-                    kind, told = ("pods", "the node allowed") if name == PODS else ("request", "it asked for")
+                    kind, told = ("pods", "the node allowed") if name == PODS else ("request", "it requested")
                     yield Constraint(kind, name, name, told)
 
     def _models(self) -> Iterator[Constraint]:
         asked = int(self._pods.requests[0] @ milli_units(self._nodes.schema.names))
         models = accepted((self._pods.labels.get(SPEC_LABEL) or Codes.none(1))[0] or "") if asked else []
         if models and any(isinstance(item, GpuDevices | GpuModelFit) for item in self._policy.filters):
-            yield Constraint("gpu model", True, "|".join(models), f"it accepted other GPUs than {joined(models)}")
+            yield Constraint("gpu model", True, "|".join(models), f"it accepted GPU models other than {joined(models)}")
 
     def _about_pods(self) -> Iterator[Constraint]:
         plugin, spec = self._filter(PodTopologySpread), self._spec
@@ -175,7 +185,7 @@ class Constraints:
     # -- taints ------------------------------------------------------------------------
 
     def _taints(self) -> Iterator[Constraint]:
-        """The taints that the pod doesn't tolerate, and the rows of the nodes that have them."""
+        """Yield the taints that the pod does not tolerate, and record the nodes that have them."""
         found: dict[Constraint, list[Ints]] = {}
         for taint, rows in self._tainted():
             found.setdefault(_taint(taint), []).append(rows)
@@ -196,10 +206,10 @@ class Constraints:
             if len(rows):
                 yield taint, rows
 
-    # -- terms of pods that are there -----------------------------------------------------
+    # -- anti-affinity of existing pods ---------------------------------------------------
 
     def _of_existing_pods(self) -> Iterator[Constraint]:
-        """The anti-affinity terms of existing pods that mean this one."""
+        """Yield the anti-affinity terms of existing pods that match this pod."""
         nominated = self._nodes.nominated
         waiting = PodColumns.none(self._nodes.schema) if nominated is None else nominated.pods
         specs = (*self._nodes.bound_specs, *waiting.specs.values)
@@ -221,7 +231,7 @@ class Constraints:
         return there and selects(term.selector, self._pods.labels_of(0))
 
     def _near(self, rows: Ints, key: str) -> Ints:
-        """The rows of the nodes in the same domains as these."""
+        """Return the rows of the nodes that share a topology domain with the given nodes."""
         domains, alive = self._nodes.labels.get(key) or Codes.none(len(self._nodes)), self._nodes.alive
         held = np.unique(domains.codes[rows[alive[rows]]])
         return np.flatnonzero(np.isin(domains.codes, held[held >= 0]) & alive)
@@ -232,7 +242,7 @@ def _owners(pods: PodColumns, term: PodTerm) -> list[int]:
     return [int(row) for row in np.flatnonzero(np.isin(pods.specs.codes, having))]
 
 
-# -- words ------------------------------------------------------------------------
+# -- descriptions -----------------------------------------------------------------
 
 
 def _taint(taint: Taint) -> Constraint:
@@ -245,12 +255,12 @@ def _taint(taint: Taint) -> Constraint:
 def _port(port: HostPort) -> Constraint:
     where = "" if port.ip == "0.0.0.0" else f"{port.ip}:"
     what = f"{where}{port.port}/{port.protocol}"
-    return Constraint("host port", port, what, f"it didn't ask for host port {what}")
+    return Constraint("host port", port, what, f"it did not request host port {what}")
 
 
 def _spread(kind: str, constraint: SpreadConstraint) -> Constraint:
     whose = "its" if kind == "spread" else "the profile's default"
-    lifted = f"{whose} spread over {constraint.topology_key} were only preferred (ScheduleAnyway)"
+    lifted = f"{whose} spread over {constraint.topology_key} were soft (ScheduleAnyway)"
     return Constraint(kind, constraint, f"{constraint.topology_key}, max skew {constraint.max_skew}", lifted)
 
 
@@ -273,7 +283,7 @@ def _selected(selector: Selector | None) -> str:
 
 
 def _rule(rule: Requirement) -> str:
-    """As kubectl writes it.
+    """Format a requirement in kubectl's selector syntax.
 
     >>> _rule(Requirement("app", "In", ("web",))), _rule(Requirement("app", "NotIn", ("a", "b")))
     ('app=web', 'app notin (a,b)')

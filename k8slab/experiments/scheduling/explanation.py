@@ -1,4 +1,4 @@
-"""Why a pod went where it went, and where two placements part."""
+"""Explanations of single scheduling decisions, and differences between two placements."""
 
 from __future__ import annotations
 
@@ -24,25 +24,43 @@ if TYPE_CHECKING:
     from k8slab.policies.results import Eviction
     from k8slab.policies.snapshot import Snapshot
 
-# What a node is told that a search didn't come to, where a policy samples nodes.
+# The reason reported for a node that was not evaluated because the policy samples nodes.
 NOT_LOOKED_AT: Final = "not looked at: enough nodes would do before"
 Objects = npt.NDArray[np.object_]
 
 
 @dataclass(frozen=True, eq=False)
 class Explanation:
-    """One decision: every node, what each plug-in said of it, and what came of it.
+    """One scheduling decision, with the result of every plugin on every node.
 
-    frame     : one row a node, see FRAMES["explanation"]
-    chosen    : the node's name, None if no node fitted
-    runner_up : the best of the other feasible nodes, None if there is none
-    message   : how many nodes fitted, and why the others didn't, as kube-scheduler's event tells it
-    tied      : how many feasible nodes had the highest total
-    gate      : "" or why it wasn't tried at all
-    victims   : the pods that had to go for it, the most important first
-    preemption: why no pod's going could help, in kube-scheduler's words; "" if nobody asked
-    gone_for  : the pod that it had to go for later; None if it stayed
-    promised  : it went to a node that it had been promised, whatever the others' totals
+    Returned by `Placement.explain`.
+
+    Attributes
+    ----------
+    pod : str
+        The name of the pod.
+    policy : str
+        The name of the policy, and of the profile if the policy has several.
+    frame : DataFrame
+        One row per node. `k8slab.analysis.FRAMES["explanation"]` describes the columns.
+    chosen : str or None
+        The selected node, or None if the pod was unschedulable.
+    runner_up : str or None
+        The best of the other feasible nodes, or None if there is none.
+    message : str
+        The number of feasible nodes and the reasons for rejecting the others, worded like kube-scheduler's event.
+    tied : int
+        The number of feasible nodes with the highest total score.
+    gate : str, default ""
+        The reason why the pod was not attempted, or "" if it was attempted.
+    victims : tuple of str, default ()
+        The pods that this pod preempted, most important first.
+    preemption : str, default ""
+        kube-scheduler's message on why preemption could not help; "" if preemption was not attempted.
+    gone_for : str, optional
+        The pod that later preempted this pod. None if it was not preempted.
+    promised : bool, default False
+        Whether the pod was placed on its nominated node, regardless of the scores of other nodes.
     """
 
     pod: str
@@ -61,7 +79,22 @@ class Explanation:
 
     @classmethod
     def of(cls, placement: Placement, row: int, number: int) -> Explanation:
-        """Make the decision again on the pod of a workload row that arrived as `number`."""
+        """Replay one decision of a placement.
+
+        Parameters
+        ----------
+        placement : Placement
+            The placement that contains the decision.
+        row : int
+            The pod's row in the workload.
+        number : int
+            The pod's arrival index.
+
+        Returns
+        -------
+        Explanation
+            The replayed decision.
+        """
         from k8slab.experiments.scheduling.smallest_change import smallest_change_on
 
         snapshot = placement.snapshot(number)
@@ -72,7 +105,7 @@ class Explanation:
         names = placement.cluster.names
         node = int(placement.node_rows[row]) if lost is None else lost.node_row
         again = judged.chosen if found is None or judged.chosen >= 0 else found.node_row
-        assert again == node, f"pod row {row} went to node row {node}, but is explained by {again}"
+        assert again == node, f"pod row {row} is on node row {node}, but the replay chose {again}"
         others = np.where(judged.feasible, judged.total, -np.inf)
         best = float(others.max(initial=-np.inf))
         tied = int((others == best).sum()) if judged.chosen >= 0 else 0
@@ -99,13 +132,13 @@ class Explanation:
     def text(self) -> str:
         """The decision in two or three sentences."""
         if self.gate:
-            return f"{self.pod} was not tried under {self.policy}: {self.gate}."
+            return f"{self.pod} was not attempted by {self.policy}: {self.gate}."
         if self.chosen is None:
-            return f"{self.pod} found no node under {self.policy}. {self.message}{self._preemption}"
+            return f"{self.pod} is unschedulable under {self.policy}. {self.message}{self._preemption}"
         if self.victims:
-            gone = f"{', '.join(self.victims)} had to go for it"
-            return f"{self.pod} went to {self.chosen} under {self.policy}, where {gone}. {self.message}{self._later}"
-        return f"{self.pod} went to {self.chosen} under {self.policy}. {self.message}{self._lead}{self._later}"
+            gone = f"preempting {', '.join(self.victims)}"
+            return f"{self.pod} was placed on {self.chosen} by {self.policy}, {gone}. {self.message}{self._later}"
+        return f"{self.pod} was placed on {self.chosen} by {self.policy}. {self.message}{self._lead}{self._later}"
 
     @property
     def _preemption(self) -> str:
@@ -114,30 +147,46 @@ class Explanation:
     @property
     def _lead(self) -> str:
         if self.promised:
-            return " It had been promised that node."
+            return " That node was its nominated node."
         if self.tied > 1:
-            return f" {self.tied:,} nodes had the same highest total; the tie rule chose."
+            return f" {self.tied:,} nodes tied for the highest score; the tie-breaking rule decided."
         if self.runner_up is None:
             return ""
         totals = self.frame.set_index("node")["total"]
-        return f" It led {self.runner_up} by {totals[self.chosen] - totals[self.runner_up]:g}."
+        return f" It outscored {self.runner_up} by {totals[self.chosen] - totals[self.runner_up]:g}."
 
     @property
     def _later(self) -> str:
-        return "" if self.gone_for is None else f" Later it had to go for {self.gone_for}."
+        return "" if self.gone_for is None else f" The pod was later preempted by {self.gone_for}."
 
     def smallest_change(self) -> SmallestChange:
-        """The fewest constraints that would have to be lifted for the pod to run, and on which nodes it then could.
+        """Find the fewest constraints to relax so that the pod becomes schedulable.
 
-        Each is one that somebody could change: a request, a taint to tolerate, a label, a port, a
-        term of affinity or spreading, a cordon. Made when asked for; a few tenths of a second on
-        thousands of nodes.
+        The candidates are constraints that a user can change: requests, taints, labels, host ports, affinity terms,
+        spread constraints and cordons. The search runs on each call and takes a few tenths of a second on thousands of
+        nodes.
+
+        Returns
+        -------
+        SmallestChange
+            All smallest sets of constraints, each with the nodes that become feasible.
         """
-        assert self._change is not None, "an explanation made by hand knows no cluster to try changes on"
+        assert self._change is not None, "this Explanation has no cluster; create it with Placement.explain()"
         return self._change()
 
     def plot(self, ax: Axes | None = None) -> Axes:
-        """The weighted scores of the chosen node against the runner-up's, as a waterfall."""
+        """Plot the weighted scores of the chosen node against the runner-up as a waterfall chart.
+
+        Parameters
+        ----------
+        ax : Axes, optional
+            The axes to draw on. By default a new figure is created.
+
+        Returns
+        -------
+        Axes
+            The axes with the chart.
+        """
         from k8slab.analysis.plots import waterfall
 
         return waterfall(self, ax=ax)
@@ -149,17 +198,17 @@ class Explanation:
         shown = self.frame.sort_values(["feasible", "total"], ascending=[False, False], kind="stable").head(8)
         rest = len(self.frame) - len(shown)
         more = f"<p>... and {rest:,} more nodes in <code>.frame</code></p>" if rest else ""
-        advice = "" if self.chosen else "<p>What would let it run: <code>.smallest_change()</code></p>"
+        advice = "" if self.chosen else "<p>To make it schedulable, see <code>.smallest_change()</code></p>"
         return f"<p>{escape(self.text)}</p>{advice}{shown.to_html(index=False, na_rep='')}{more}"
 
 
 def lost_to(placement: Placement, row: int) -> Eviction | None:
-    """How a workload's pod lost its node to a more important one; None if it didn't."""
+    """Return the eviction of the pod in a workload row, or None if it was not preempted."""
     return next((e for e in placement.evictions if not e.bound and e.row == row), None)
 
 
 def _preemption(placement: Placement, snapshot: Snapshot, row: int, judged: Evaluation) -> Preemption | None:
-    """What the policy's post_filter made of it; None if it wasn't asked."""
+    """Replay the policy's post_filter. Return None if it did not run for this pod."""
     if judged.chosen >= 0 or judged.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
         return None
     return placement.effective_policy.preempt(snapshot, row, judged, seed=placement.seed, ties=placement.ties)
@@ -187,7 +236,7 @@ def _frame(judged: Evaluation, names: Any) -> pd.DataFrame:
 
 
 def _refusals(judged: Evaluation, nodes: int) -> tuple[Objects, Objects]:
-    """object[N] each: who refused a node, and its reasons; None where nobody did."""
+    """Return the rejecting plugin and its reasons for each node: object[N] each, None if not rejected."""
     refused_by = np.array([*judged.filters, None], dtype=object)[judged.refused_by]
     reasons = np.full(nodes, None, dtype=object)
     for index, refusal in judged.refusals:
@@ -199,19 +248,27 @@ def _refusals(judged: Evaluation, nodes: int) -> tuple[Objects, Objects]:
         outside = judged.prefilter.outside
         refused_by[outside], reasons[outside] = judged.prefilter.plugin, judged.prefilter.told
     if judged.gate:
-        # A pod that is held back meets no filter.
+        # No filter runs for a gated pod.
         refused_by[:], reasons[:] = SchedulingGates().name, judged.gate
     return refused_by, reasons
 
 
 @dataclass(frozen=True, eq=False)
 class Difference:
-    """Where two placements of one workload part.
+    """The differences between two placements of one workload.
 
-    frame   : one row a pod that went elsewhere, in order of arrival, see FRAMES["diff"]
-    first   : the first pod decided differently, None if there is none
-    plugin  : the plug-in that turned that decision, None if a tie or a filter did
-    text    : the same in a sentence or two
+    Returned by `Placement.diff`.
+
+    Attributes
+    ----------
+    frame : DataFrame
+        One row per pod whose node differs, in arrival order. `k8slab.analysis.FRAMES["diff"]` describes the columns.
+    first : str or None
+        The first pod whose node differs, or None if the placements are identical.
+    plugin : str or None
+        The score plugin that caused the first difference. None if the cause was not a score, such as a tie or a filter.
+    text : str
+        A summary in one or two sentences.
     """
 
     frame: pd.DataFrame
@@ -221,7 +278,23 @@ class Difference:
 
     @classmethod
     def of(cls, one: Placement, other: Placement) -> Difference:
-        """Compare two placements. Raises InputError unless the same pods came, and left, in the same order."""
+        """Compare two placements.
+
+        Parameters
+        ----------
+        one, other : Placement
+            The placements to compare.
+
+        Returns
+        -------
+        Difference
+            The pods whose nodes differ, and the cause of the first difference.
+
+        Raises
+        ------
+        InputError
+            If the cluster, the workload, the arrival order or the departures differ.
+        """
         import pandas as pd
 
         same_work = one.workload is other.workload or one.workload.content_hash() == other.workload.content_hash()
@@ -229,7 +302,7 @@ class Difference:
         if not same_work or not same_nodes or not np.array_equal(one.arrival, other.arrival):
             raise InputError("only placements of the same pods in the same order on the same cluster can be compared")
         if not np.array_equal(_departures(one), _departures(other)):
-            raise InputError("only placements whose pods left at the same arrivals can be compared")
+            raise InputError("only placements with the same departures can be compared")
         mine, theirs = one.node_rows[one.arrival], other.node_rows[one.arrival]
         moved = np.flatnonzero(mine != theirs)
         nodes = np.array([*one.cluster.names, None], dtype=object)
@@ -242,11 +315,11 @@ class Difference:
             }
         )
         if not len(moved):
-            return cls(frame, None, None, f"{one.policy.name} and {other.policy.name} placed every pod alike.")
+            return cls(frame, None, None, f"{one.policy.name} and {other.policy.name} placed all pods identically.")
         plugin, why = _turned_by(one, other, int(moved[0]))
         first = str(frame["pod"].iloc[0])
         text = (
-            f"{len(moved):,} of {len(one):,} pods went elsewhere, first {first} (arrival {int(moved[0]):,}): "
+            f"{len(moved):,} of {len(one):,} pods are placed differently, starting with {first} (arrival {int(moved[0]):,}): "
             f"{one.policy.name} put it on {_node(frame['node'].iloc[0])}, {other.policy.name} on "
             f"{_node(frame['other_node'].iloc[0])}; {why}."
         )
@@ -269,23 +342,26 @@ def _node(name: Any) -> str:
 
 
 def _turned_by(one: Placement, other: Placement, arrival: int) -> tuple[str | None, str]:
-    """The plug-in that turned the decision: it added most to the first node's lead over the second."""
+    """Return the score plugin that caused a differing decision, if any, and the cause as text.
+
+    It is the plugin whose lead of the first node over the second differs most between the two policies.
+    """
     row = int(one.arrival[arrival])
     for placement in (one, other):
         lost = lost_to(placement, row)
         if lost is not None:
             by = placement.workload.names[int(placement.arrival[lost.by])]
-            return None, f"{placement.policy.name} let it go for {by} (arrival {lost.by:,})"
+            return None, f"{placement.policy.name} preempted it for {by} (arrival {lost.by:,})"
     mine, theirs = one.evaluate(arrival), other.evaluate(arrival)
     here, there = int(one.node_rows[row]), int(other.node_rows[row])
     for placement, judged, node in ((one, mine, here), (other, theirs, there)):
         if judged.chosen < 0 <= node:
-            return None, f"{placement.policy.name} let others go for it"
+            return None, f"{placement.policy.name} preempted other pods for it"
     for placement, judged, node in ((one, mine, there), (other, theirs, here)):
         if node >= 0 and judged.looked_at is not None and not judged.looked_at[node]:
-            return None, f"{placement.policy.name} had not looked at the other's node: enough nodes would do before"
+            return None, f"{placement.policy.name} found enough feasible nodes before it reached the other node"
     if here < 0 or there < 0 or not mine.feasible[there] or not theirs.feasible[here]:
-        return None, "a filter of one refused the other's node"
+        return None, "a filter of one policy rejected the node that the other chose"
 
     def leads(judged: Evaluation) -> dict[str, float]:
         lead = judged.weights * (judged.normalized[:, here] - judged.normalized[:, there])
@@ -293,10 +369,10 @@ def _turned_by(one: Placement, other: Placement, arrival: int) -> tuple[str | No
 
     ours, others = leads(mine), leads(theirs)
     if mine.total[here] == mine.total[there] and theirs.total[here] == theirs.total[there]:
-        return None, "both scored these nodes alike, so the tie rule or the seed decided"
+        return None, "both policies scored these nodes equally, so the tie-breaking rule or the seed decided"
     change = {name: ours.get(name, 0.0) - others.get(name, 0.0) for name in (*ours, *others)}
     plugin = max(change, key=lambda name: change[name])
     return plugin, (
-        f"{plugin} turned it: its lead of the first node over the second is {ours.get(plugin, 0.0):g} in "
+        f"{plugin} caused the difference: it favors the first node over the second by {ours.get(plugin, 0.0):g} in "
         f"{one.policy.name} and {others.get(plugin, 0.0):g} in {other.policy.name}"
     )

@@ -23,7 +23,7 @@ NODE_ORDERS: Final = ("given", "shuffled", "smallest-first", "largest-first")
 
 
 def arrival_order(pods: int, seed: int) -> Ints:
-    """int64[P]: the workload's rows in the order in which they arrive with this seed."""
+    """Return the workload rows in the shuffled arrival order of a seed, as int64[P]."""
     return _permutation(pods, np.random.SeedSequence(seed))
 
 

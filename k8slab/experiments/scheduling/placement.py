@@ -1,4 +1,4 @@
-"""schedule(): one policy, one workload, one cluster; and the Placement that comes out."""
+"""`schedule`, which places one workload on one cluster with one policy, and its result `Placement`."""
 
 from __future__ import annotations
 
@@ -55,39 +55,74 @@ def schedule(
     progress: bool | Callable[[int], None] = True,
     gpu_model: GpuModel = "devices",
 ) -> Placement:
-    """Place a workload's pods one after another on a cluster; gives the Placement.
+    """Place the pods of a workload on a cluster, one at a time, in arrival order.
 
-    policy   : a name of `policy_names()`, a Policy, or the path of a KubeSchedulerConfiguration
-    seed     : draws among equal nodes where the tie rule is random; whole, from 0
-    ties     : "lowest" or "random"; None leaves the policy's own rule
-    order    : int[P], the workload's rows in the order they arrive; None for as they stand
-    node_order : "given", "shuffled" (by the seed), "smallest-first" or "largest-first". Most policies break ties by
-               this order. The result's `cluster` and `node_rows` follow it
-    departures : int[P], by the workload's rows: how many pods have arrived when a pod leaves its node, so that it
-               isn't there when the pod of that number (from 0) comes; -1 for those that stay. None if all stay
-    path     : "tree", "groups", "scan" or "stepwise"; None for the fastest that can. All decide alike.
-    progress : whether to show how far it is once it has lasted two seconds, in a terminal or notebook; or a
-               function that is called now and then with how many pods were decided
-    gpu_model : "devices": under every policy, a GPU share must fit one device, of a model that the pod accepts.
-               "pooled": only each node's GPU total counts, which allows placements that cannot run
+    Each pod is attempted once, and preempted pods are not attempted again. Use `Simulation` to model the scheduling
+    queue and retries. A pod that fits no node is not an error; see `Placement.unschedulable`.
 
-    A pod that no node can take stays unplaced: that is a result, see `unschedulable()`. Each pod is tried once, also
-    one that had to go for another later: `Simulation` has the queue in which they would be tried again.
-    Raises UnknownName for a policy that isn't, InputError for an empty cluster, pods that
-    run there already, a seed that is none, an order that isn't one, a pod that leaves before
-    it comes, PluginError where a user's plug-in misbehaves.
+    Parameters
+    ----------
+    cluster : Cluster
+        The nodes, including any pods that already run on them.
+    workload : Workload
+        The pods to place.
+    policy : str or Policy, default "kube-default"
+        A name from `policy_names()`, a custom policy, or the path of a KubeSchedulerConfiguration file.
+    seed : int, default 0
+        Non-negative seed for random choices, such as random tie-breaking and a shuffled node order.
+    ties : {"lowest", "random"}, optional
+        How to choose among nodes with equal scores: the first in node order, or at random. By default the policy's
+        rule.
+    order : array-like of int, shape (pods,), optional
+        The workload rows in arrival order. By default pods arrive in the order of the workload.
+    node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
+        The order of the nodes, by which most policies break ties. The result's `cluster` and `node_rows` use this
+        order.
+    departures : array-like of int, shape (pods,), optional
+        For each workload row, the arrival index (from 0) before which the pod leaves its node, or -1 if it stays. By
+        default all pods stay.
+    path : {"tree", "groups", "scan", "stepwise"}, optional
+        The implementation to use; by default the fastest that supports the inputs. All make the same decisions.
+    progress : bool or callable, default True
+        Whether to show a progress bar after two seconds, in a terminal or notebook. A callable is instead called
+        periodically with the number of pods attempted.
+    gpu_model : {"devices", "pooled"}, default "devices"
+        "devices" requires, under every policy, that a GPU share fits on one device of a model that the pod accepts.
+        "pooled" checks only each node's GPU total, which allows placements that are physically impossible.
 
+    Returns
+    -------
+    Placement
+        The node chosen for each pod. Unschedulable pods have no node.
+
+    Raises
+    ------
+    UnknownName
+        If the policy is not registered, or an option has an unknown value.
+    InputError
+        If the cluster has no nodes, a pod already runs on the cluster, the seed is invalid, `order` is not a
+        permutation, or a pod departs before it arrives.
+    PluginError
+        If a custom plugin raises an exception or returns an invalid result.
+
+    See Also
+    --------
+    compare : Run several policies over several seeds.
+    what_if : Run variants of one placement.
+
+    Examples
+    --------
     >>> import k8slab
     >>> cluster = k8slab.Cluster.synthetic(nodes=10, seed=1)
     >>> k8slab.schedule(cluster, k8slab.Workload.synthetic(pods=100, seed=1), policy="best-fit")
     <Placement best-fit: 100 of 100 pods on 10 nodes>
 
-    Pods that leave make room: here each when ten more have come.
+    Departures free capacity. Here each of the first 90 pods leaves ten arrivals later.
 
     >>> number = np.arange(100)
     >>> churn = np.where(number < 90, number + 10, -1)
     >>> k8slab.schedule(cluster, k8slab.Workload.synthetic(pods=100, seed=1), departures=churn)
-    <Placement kube-default: 100 of 100 pods on 10 nodes, 10 there at the end>
+    <Placement kube-default: 100 of 100 pods on 10 nodes, 10 running at the end>
     """
     check_inputs(cluster, workload)
     chosen = as_policy(policy)
@@ -124,9 +159,9 @@ def place_columns(
     beside: int = 0,
     gpu_model: GpuModel = "devices",
 ) -> Placement:
-    """`schedule` with its arguments checked, and with the columns made: they may serve many, at a time too.
+    """Run `schedule` on validated arguments and prebuilt columns, which concurrent runs may share.
 
-    beside : see Policy.place
+    `other_pods` is the number of pods that the other runs of the experiment place; see `Policy.place`.
     """
     nodes, pods = given
     in_turn = leave if leave is None or arrival is None else leave[arrival]
@@ -149,9 +184,9 @@ def place_columns(
 
 
 def check_inputs(cluster: object, workload: object) -> None:
-    """Raises InputError unless these are a Cluster and a Workload that doesn't run there already.
+    """Raise InputError unless the arguments are a Cluster and a Workload whose pods do not already run on it.
 
-    Frames are easily taken for them, and of a dump the workload may be all pods.
+    Common mistakes are to pass frames, or to pass all pods of a dump as the workload.
     """
     from k8slab.datasets import Cluster, Workload
 
@@ -159,7 +194,7 @@ def check_inputs(cluster: object, workload: object) -> None:
         if not isinstance(value, kind):
             name, wanted = kind.__name__.lower(), f"k8slab.{kind.__name__}"
             raise InputError(
-                f"{name} is a {type(value).__name__}; wanted a {wanted}, such as {wanted}.from_frame(frame) gives"
+                f"{name} is a {type(value).__name__}; expected a {wanted}. Use {wanted}.from_frame(frame) for a frame"
             )
     assert isinstance(cluster, Cluster)
     assert isinstance(workload, Workload)
@@ -167,25 +202,25 @@ def check_inputs(cluster: object, workload: object) -> None:
         return
     fewer, more = sorted((cluster.bound.names, workload.names), key=len)
     known = set(fewer)
-    # Nearly always there are none, and to know that needs no loop in Python.
+    # Overlap is rare, and isdisjoint rules it out without a Python loop.
     if not known.isdisjoint(more):
         twice = [name for name in more if name in known]
         others = f" and {counted(len(twice) - 1, 'other')}" if len(twice) > 1 else ""
         raise InputError(
-            f"cannot place pod {twice[0]!r}{others}: running on the cluster already; "
-            f"use cluster.without_pods() to place all anew"
+            f"cannot place pod {twice[0]!r}{others}: already running on the cluster; "
+            f"use cluster.without_pods() to place all pods again"
         )
 
 
 def columns(cluster: Cluster, workload: Workload, order: Ints | None = None) -> tuple[NodeColumns, PodColumns]:
-    """What a policy sees of a cluster before a workload arrives, over the resources of both."""
+    """Build the node and pod columns that a policy reads, over the resources of both inputs."""
     schema = cluster.schema.union(workload.schema)
     nodes = replace(_as_asked_for(cluster, workload).new_state(schema).node_columns(), arrays=cluster.arrays)
     return nodes, workload.columns(schema, order)
 
 
 def _as_asked_for(cluster: Cluster, workload: Workload) -> Cluster:
-    """With the names of hosts where a pod may ask for them: a hundred thousand take longer to note than to fill."""
+    """Add hostname labels only if a pod may use them: for 100,000 nodes they cost more than the placement."""
     pods = (workload, cluster.bound, cluster.nominated)
     asked = cluster.objects != NOTHING or any(part is not None and part.specs.values for part in pods)
     return cluster.with_host_names() if asked else cluster
@@ -195,12 +230,12 @@ def checked_order(order: npt.ArrayLike | None, pods: int) -> Ints | None:
     if order is None:
         return None
     rows = np.asarray(order)
-    wanted = f"order must hold each of the workload's {pods:,} rows once"
+    wanted = f"order must contain each of the workload's {pods:,} rows once"
     if rows.shape != (pods,) or (pods and rows.dtype.kind not in "iu"):
-        raise InputError(f"{wanted}; it is {rows.dtype} of shape {rows.shape}")
+        raise InputError(f"{wanted}; got {rows.dtype} of shape {rows.shape}")
     missing = np.setdiff1d(np.arange(pods), rows)
     if len(missing):
-        raise InputError(f"{wanted}; it lacks {len(missing):,} of them, first row {missing[0]:,}")
+        raise InputError(f"{wanted}; {len(missing):,} missing, starting with row {missing[0]:,}")
     arrival = rows.astype(np.int64)
     arrival.setflags(write=False)
     return arrival
@@ -211,16 +246,16 @@ def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pod
         return None
     numbers = np.asarray(departures)
     if numbers.shape != (pods,) or (pods and numbers.dtype.kind not in "iu"):
-        wanted = f"departures must hold a whole number for each of the workload's {pods:,} pods"
-        raise InputError(f"{wanted}; it is {numbers.dtype} of shape {numbers.shape}")
+        wanted = f"departures must contain one integer for each of the workload's {pods:,} pods"
+        raise InputError(f"{wanted}; got {numbers.dtype} of shape {numbers.shape}")
     arrival = np.arange(pods)
     if order is not None:
         arrival[order] = np.arange(pods)
     wrong = (numbers >= pods) | ((numbers <= arrival) & (numbers != -1))
     for row in np.flatnonzero(wrong)[:1].tolist():
         raise InputError(
-            f"departures[{row}] is {numbers[row]:,}; the pod arrives as number {arrival[row]:,}, so it can leave "
-            f"before a number from {arrival[row] + 1:,} to {pods - 1:,}, or stay: -1"
+            f"departures[{row}] is {numbers[row]:,}, but the pod has arrival index {arrival[row]:,}; expected an index "
+            f"from {arrival[row] + 1:,} to {pods - 1:,}, or -1 if the pod stays"
         )
     leave = numbers.astype(np.int64)
     leave.setflags(write=False)
@@ -229,21 +264,51 @@ def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pod
 
 @dataclass(frozen=True, eq=False)
 class Placement:
-    """Where every pod of a workload went, and all that is needed to say why.
+    """The node of every pod of a workload, with the inputs needed to replay each decision.
 
-    cluster, workload, policy, seed, ties : what was run
-    order     : int64[P]  the workload's rows in the order they arrived; None for as they stand
-    node_rows : int64[P]  by the workload's row; -1 where no node fitted
-    path      : "tree", "groups", "scan" or "stepwise": how it was computed, which changes no decision
-    seconds   : what the decisions took, by the wall
-    evictions : pods that had to go for more important ones: rows of the workload, or of the cluster's
-                bound pods; `by` is the number at which the pod arrived that they made room for
-    starts    : int64[P]  by arrival: where the search among the nodes began; None unless the policy samples them
-    devices   : int64[P, D]  units that each pod holds of its node's GPUs; None if devices were not tracked
-    departures : int64[P]  by the workload's row: how many pods had arrived when it left, -1 if it stayed; None
-                if all stayed
-    given_up  : the numbers at which pods arrived that fitted nowhere, and lost the promise of a node by that
-    gpu_model : "devices" or "pooled"; see `schedule`
+    Returned by `schedule`. In array shapes, P is the number of pods, N of nodes, R of resources and D of GPU devices
+    per node. A pod's arrival index is the number of pods that arrived before it.
+
+    Attributes
+    ----------
+    cluster : Cluster
+        The nodes, in the order that the run used.
+    workload : Workload
+        The pods that were placed.
+    policy : Policy
+        The scheduling policy.
+    seed : int
+        The seed of the run.
+    ties : {"lowest", "random"}
+        The tie-breaking rule.
+    order : int64[P] or None
+        The workload rows in arrival order. None for the order of the workload.
+    node_rows : int64[P]
+        The node row for each workload row; -1 if the pod was unschedulable or preempted.
+    path : {"tree", "groups", "scan", "stepwise"}
+        The implementation that was used. It does not affect the decisions.
+    seconds : float
+        The wall-clock time of the decisions.
+    evictions : tuple of Eviction, default ()
+        The preempted pods, as rows of the workload or of the cluster's bound pods, each with the arrival index of its
+        preemptor.
+    devices : int64[P, D], optional
+        The units that each pod holds on each GPU of its node. None if devices were not tracked.
+    starts : int64[P], optional
+        For each arrival index, the position at which the node search started. None unless the policy samples nodes.
+    departures : int64[P], optional
+        For each workload row, the arrival index before which the pod left, or -1 if it stayed. None if all stayed.
+    given_up : tuple of int, default ()
+        The arrival indices of the pods that lost their nomination because they were unschedulable.
+    gpu_model : {"devices", "pooled"}, default "pooled"
+        How GPU requests were checked; see `schedule`.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> placement = k8slab.schedule(k8slab.Cluster.synthetic(10, seed=1), k8slab.Workload.synthetic(100, seed=1))
+    >>> placement.placed, len(placement.unschedulable())
+    (100, 0)
     """
 
     cluster: Cluster
@@ -271,48 +336,58 @@ class Placement:
     def _effective(self, policy: Policy) -> Policy:
         return effective_policy(policy, self.gpu_model, self.cluster, self.workload)
 
-    # -- numbers -------------------------------------------------------------
+    # -- results -------------------------------------------------------------
 
     def __len__(self) -> int:
         return len(self.workload)
 
     @property
     def schema(self) -> ResourceSchema:
-        """The resources of cluster and workload."""
+        """The union of the resources of the cluster and the workload."""
         return self.cluster.schema.union(self.workload.schema)
 
     @property
     def placed(self) -> int:
-        """How many pods found a node."""
+        """The number of pods that have a node in `node_rows`."""
         return int((self.node_rows >= 0).sum())
 
     @cached_property
     def rows_at_end(self) -> Ints:
-        """int64[P]: where each pod is at the end, by the workload's row; -1 for those that left too."""
+        """int64[P]: the final node row for each workload row. Unlike in `node_rows`, departed pods have -1."""
         left = np.bool_(False) if self.departures is None else self.departures >= 0
         return np.where(left, -1, self.node_rows)
 
     @cached_property
     def bound_rows_at_end(self) -> Ints:
-        """int64[B]: where each of the pods that ran before is at the end; -1 for those that had to go."""
+        """int64[B]: the final node row of each of the cluster's B bound pods; -1 if it was preempted."""
         rows = self.cluster.bound_node.copy()
         rows[[eviction.row for eviction in self.evictions if eviction.bound]] = -1
         return rows
 
     @property
     def allocatable(self) -> Ints:
-        """int64[R, N] over `schema`."""
+        """int64[R, N]: the allocatable amount of each resource of `schema` on each node."""
         return self._nodes.allocatable
 
     def requested(self, before: int | None = None) -> Ints:
-        """int64[R, N]: requested at the end, or before the pod that arrived as number `before`.
+        """Return the amount of each resource that is requested on each node.
 
-        Pods bound before the run and foreign usage count.
+        This includes the pods that were bound before the run, and usage that is not attributed to a pod.
+
+        Parameters
+        ----------
+        before : int, optional
+            Return the state just before the pod with this arrival index. By default the final state.
+
+        Returns
+        -------
+        int64[R, N]
+            The amounts, with resources in the order and units of `schema`.
         """
         specs = (*self._nodes.bound_specs, *self._pods.specs.values)
         if before is not None or self.evictions or any(spec.adjustments for spec in specs):
             return self._fill(Snapshot(self._nodes, self._pods), before).nodes.requested
-        # The same, several times as fast: all that counts is what pods request, where they are at the end.
+        # Several times faster than a snapshot: here only the requests and the final node of each pod matter.
         there = self.rows_at_end >= 0
         requested, node_rows = self._nodes.requested.copy(), self.rows_at_end[there]
         for amounts, asked in zip(requested, self._pods.requests.T, strict=True):
@@ -320,10 +395,10 @@ class Placement:
         return requested
 
     def _fill(self, snapshot: Snapshot, before: int | None) -> Snapshot:
-        """A fresh snapshot brought to how it was before the pod that arrived as number `before`, or to the end."""
+        """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
         number = len(self) if before is None else before
         if snapshot.devices is not None:
-            # Which GPUs a pod has follows from who was there when it came.
+            # A pod's GPU devices depend on the pods that were on the node when it arrived, so replay in order.
             return Retrace(self, snapshot).before(number)
         where = self.node_rows.copy()
         for eviction in self.evictions:
@@ -346,17 +421,36 @@ class Placement:
 
     @cached_property
     def arrival(self) -> Ints:
-        """int64[P]: the workload's rows in the order they arrived."""
+        """int64[P]: the workload rows in arrival order."""
         return np.arange(len(self.workload)) if self.order is None else self.order
 
     def utilization(self, by: str = "node") -> pd.DataFrame:
-        """What is requested and allocatable at the end, by "node", "zone", "namespace" or a label's key."""
+        """Return the requested and allocatable resources at the end of the run.
+
+        Parameters
+        ----------
+        by : str, default "node"
+            How to group the result: "node", "zone", "namespace" or a label key.
+
+        Returns
+        -------
+        DataFrame
+            The amounts for each group. `k8slab.analysis.FRAMES` describes the columns.
+        """
         from k8slab.analysis.utilization import utilization
 
         return utilization(self, by=by)
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a pod, in the workload's order: pod, node (missing where none), arrival, departure, requests."""
+        """Return the placement as a table.
+
+        Returns
+        -------
+        DataFrame
+            One row per pod, in workload order, with the columns pod, node (missing if the pod has none), node_row,
+            arrival, departure, the requests and namespace. If GPU devices were tracked, gpu_index lists the pod's
+            devices.
+        """
         import pandas as pd
 
         names = np.array([*self.cluster.names, None], dtype=object)
@@ -395,7 +489,7 @@ class Placement:
         failed = np.setdiff1d(self.arrival[self.node_rows[self.arrival] < 0], lost)
         failed = failed[np.argsort(self._arrival_of[failed])]
         pods = self._pods
-        # Pods that ask the same but may go elsewhere fail for reasons of their own.
+        # Pods with equal requests but different constraints can fail for different reasons.
         kinds: list[npt.NDArray[Any]] = [pods.specs.codes[failed], pods.tolerations.codes[failed]]
         kinds += [self.policy.profile_indices(pods)[failed]]
         kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
@@ -418,7 +512,14 @@ class Placement:
         return frame.sort_values(["unplaced", "first_arrival"], ascending=[False, True], ignore_index=True)
 
     def preempted(self) -> pd.DataFrame:
-        """One row a pod that had to go for a more important one, in order: pod, node, by, arrival (of that one)."""
+        """List the preempted pods.
+
+        Returns
+        -------
+        DataFrame
+            One row per victim, in order of eviction, with the columns pod, node, by (the preemptor), arrival (the
+            preemptor's arrival index) and ran_before (whether the victim was bound before the run).
+        """
         import pandas as pd
 
         before = self.cluster.bound.names if self.cluster.bound is not None else ()
@@ -436,22 +537,50 @@ class Placement:
     # -- decisions -------------------------------------------------------------
 
     def evaluate(self, arrival: int, policy: Policy | None = None) -> Evaluation:
-        """The decision on the pod that arrived as number `arrival`, made again plug-in by plug-in."""
+        """Replay one decision, plugin by plugin.
+
+        Parameters
+        ----------
+        arrival : int
+            The pod's arrival index.
+        policy : Policy, optional
+            The policy to evaluate on the cluster state at that arrival. By default the policy of this placement.
+
+        Returns
+        -------
+        Evaluation
+            The filter results and scores for every node.
+        """
         chosen = self.effective_policy if policy is None else self._effective(policy)
         return chosen.judge(
             self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties
         )
 
     def replay(self, numbers: Iterable[int]) -> Iterator[Evaluation]:
-        """The decisions on the pods that arrived as these numbers, rising, each as it stood then.
+        """Replay several decisions, each on the cluster state at its arrival.
 
-        As `evaluate` for each of them, but one snapshot serves them all. Raises InputError for numbers that fall.
+        This is equivalent to calling `evaluate` for each index, but faster because it reuses one snapshot.
+
+        Parameters
+        ----------
+        numbers : iterable of int
+            Arrival indices in ascending order.
+
+        Yields
+        ------
+        Evaluation
+            One evaluation per index.
+
+        Raises
+        ------
+        InputError
+            If the indices are not in ascending order.
         """
         retrace = Retrace(self, self._empty(self.policy))
         known = 0
         for number in numbers:
             if number < known:
-                raise InputError(f"arrival {number} comes after {known}: numbers must rise")
+                raise InputError(f"arrival {number} comes after {known}: expected numbers in ascending order")
             known = number
             snapshot = retrace.before(number)
             snapshot.search_start = self._start_of(number)
@@ -459,7 +588,7 @@ class Placement:
 
     @cached_property
     def first_rows(self) -> Ints:
-        """int64[P]: where pods went when they came, though some had to go later."""
+        """int64[P]: the node row on which each pod was placed at arrival, even if it was preempted later."""
         where = self.node_rows.copy()
         for eviction in self.evictions:
             if not eviction.bound:
@@ -467,9 +596,19 @@ class Placement:
         return where
 
     def snapshot(self, before: int | None = None, policy: Policy | None = None) -> Snapshot:
-        """The cluster as a policy saw it before the pod that arrived as number `before`, or as it was at the end.
+        """Rebuild the scheduler's view of the cluster at one point of the run.
 
-        Its pods are the workload's, in the workload's order.
+        Parameters
+        ----------
+        before : int, optional
+            Return the state just before the pod with this arrival index. By default the final state.
+        policy : Policy, optional
+            The policy for whose plugins the snapshot is built. By default the policy of this placement.
+
+        Returns
+        -------
+        Snapshot
+            A new snapshot. Its pods are those of the workload, in workload order.
         """
         snapshot = self._fill(self._empty(self.policy if policy is None else policy), before)
         snapshot.search_start = 0 if before is None else self._start_of(before)
@@ -484,9 +623,24 @@ class Placement:
         return snapshot
 
     def explain(self, pod: str | int) -> Explanation:
-        """Why a pod went where it went, or nowhere: every node, every plug-in, at that instant.
+        """Explain why a pod was placed on its node, or why it was unschedulable.
 
-        pod : its name, or its row in the workload. Raises UnknownName for a pod that isn't.
+        Parameters
+        ----------
+        pod : str or int
+            The pod's name, or its row in the workload.
+
+        Returns
+        -------
+        Explanation
+            The result of every plugin on every node when the pod arrived.
+
+        Raises
+        ------
+        UnknownName
+            If the workload has no pod of that name.
+        InputError
+            If the row is not an integer or is out of range.
         """
         from k8slab.experiments.scheduling.explanation import Explanation
 
@@ -494,18 +648,37 @@ class Placement:
         return Explanation.of(self, row, int(self._arrival_of[row]))
 
     def diff(self, other: Placement) -> Difference:
-        """Where two placements of one workload part, by which plug-in, and which pods moved.
+        """Find the pods that another placement puts on different nodes, and the cause of the first difference.
 
-        Raises InputError unless both placed the same pods in the same order.
+        Parameters
+        ----------
+        other : Placement
+            A placement of the same workload on the same cluster.
+
+        Returns
+        -------
+        Difference
+            The differing pods, and the plugin that caused the first difference.
+
+        Raises
+        ------
+        InputError
+            If the cluster, the workload, the arrival order or the departures differ.
         """
         from k8slab.experiments.scheduling.explanation import Difference
 
         if not isinstance(other, Placement):
-            raise InputError(f"other is a {type(other).__name__}; wanted a Placement, as k8slab.schedule() gives")
+            raise InputError(f"other is a {type(other).__name__}; expected a Placement from k8slab.schedule()")
         return Difference.of(self, other)
 
     def manifest(self) -> dict[str, Any]:
-        """What this was made from: versions, hashes of the inputs, policy, seed, order."""
+        """Return the settings that produced this placement.
+
+        Returns
+        -------
+        dict
+            Package versions, input hashes, policy, seed, tie-breaking rule, GPU model, arrival order and departures.
+        """
         from k8slab.experiments import manifest
 
         return {
@@ -520,15 +693,21 @@ class Placement:
         }
 
     def state(self) -> ClusterState:
-        """A fresh ClusterState with the placed pods bound and the others waiting, those that had to go among them."""
+        """Return the final state of the run as a new cluster state.
+
+        Returns
+        -------
+        ClusterState
+            Placed pods are bound, unschedulable and preempted pods are pending, and departed pods are absent.
+        """
         schema = self.schema
         state = _as_asked_for(self.cluster, self.workload).new_state(schema)
-        # A nominated pod waits there already.
+        # Nominated pods are already pending in the state.
         rows = np.array([state.pod_row(name) for name in self.workload.names], dtype=np.int64)
         rows[rows < 0] = self.workload.take(rows < 0).add_to(state)
         lost = [eviction.row for eviction in self.evictions if eviction.bound]
         if lost:
-            # Their controllers make them anew: they wait.
+            # Controllers recreate preempted pods, so they become pending.
             state.unbind(np.array(lost))
         gone = np.flatnonzero(self.rows_at_end != self.node_rows)
         if len(gone):
@@ -538,17 +717,23 @@ class Placement:
         state.bind(rows[placed], self.node_rows[placed], devices=devices, force=self.policy.may_overfill)
         return state
 
-    # -- looking -----------------------------------------------------------------
+    # -- display -----------------------------------------------------------------
 
     @property
     def plot(self) -> PlacementPlots:
-        """Plots: packing(), heatmap(), utilization(), stranding(); each gives matplotlib Axes."""
+        """The plotting methods `packing`, `heatmap`, `utilization` and `stranding`, which return Matplotlib axes."""
         from k8slab.analysis.plots import PlacementPlots
 
         return PlacementPlots(self)
 
     def allocated_percent(self) -> dict[str, float]:
-        """Requested of allocatable over the whole cluster, by resource; pods left out."""
+        """Return the cluster-wide requests at the end as a percentage of allocatable.
+
+        Returns
+        -------
+        dict of str to float
+            One entry per resource that the cluster provides, except the pod limit.
+        """
         requested, allocatable = self.requested().sum(axis=1), self.allocatable.sum(axis=1)
         return {
             name: 100.0 * float(requested[row]) / float(allocatable[row])
@@ -559,7 +744,7 @@ class Placement:
     def __repr__(self) -> str:
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
         pods, nodes = counted(len(self), "pod"), counted(used, "node")
-        there = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} there at the end"
+        there = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} running at the end"
         return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{there}>"
 
     def _repr_html_(self) -> str:
@@ -569,7 +754,7 @@ class Placement:
         )
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
         failed = len(self) - self.placed
-        advice = "<p>Why the others found none: <code>.unschedulable()</code></p>" if failed else ""
+        advice = "<p>For the reasons why pods were not placed, see <code>.unschedulable()</code></p>" if failed else ""
         return (
             f"<p><b>{escape(self.policy.name)}</b> placed {self.placed:,} of {len(self):,} pods on {used:,} of "
             f"{len(self.cluster):,} nodes (seed {self.seed}, ties {self.ties}, path {self.path})</p>"
@@ -584,7 +769,7 @@ class Placement:
 
     @cached_property
     def _arrival_of(self) -> Ints:
-        """int64[P]: how many pods arrived before each, by the workload's row."""
+        """int64[P]: the arrival index of each workload row."""
         before = np.empty(len(self), dtype=np.int64)
         before[self.arrival] = np.arange(len(self))
         return before
@@ -595,7 +780,7 @@ class Placement:
 
     @property
     def _pods(self) -> PodColumns:
-        """In the workload's order, whatever the order of arrival."""
+        """The pod columns in workload order, regardless of the arrival order."""
         return self._columns[1]
 
     def _row_of(self, pod: str | int) -> int:
@@ -606,14 +791,14 @@ class Placement:
                 raise UnknownName("pod", pod, few)
             return row
         if not is_integer(pod):
-            raise InputError(f"pod is {pod!r}; wanted its name, or its row in the workload")
+            raise InputError(f"pod is {pod!r}; expected a pod name or a row in the workload")
         if not 0 <= pod < len(self):
-            raise InputError(f"pod row {pod} is not one of 0..{len(self) - 1}")
+            raise InputError(f"pod row {pod} is out of range; expected 0 to {len(self) - 1}")
         return int(pod)
 
 
 def _distinct(rows: Ints) -> tuple[Ints, Ints, Ints]:
-    """Distinct rows in order of first appearance, the first row of each, and how many there are."""
+    """Return the distinct rows in order of first appearance, with the first index and the count of each."""
     shapes, first, counts = np.unique(rows, axis=0, return_index=True, return_counts=True)
     order = np.argsort(first)
     return shapes[order], first[order], counts[order]

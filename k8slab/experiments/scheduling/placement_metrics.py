@@ -69,9 +69,10 @@ def measure(placement: Placement, metrics: Metrics) -> Measurement:
 
 
 def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None = None) -> dict[str, Any]:
-    """Compute the built-in and custom metrics. requested : int64[R, N] at the end, if it is known
+    """Compute the built-in and custom metrics.
 
-    Percentages are rounded to 6 decimals, so that they do not depend on the processor.
+    `requested` is the final int64[R, N] request matrix, if the caller already has it. Percentages are rounded to 6
+    decimals, so that they do not depend on the processor.
     """
     schema = placement.schema
     names = measured_resources(placement.cluster)
@@ -96,7 +97,7 @@ def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None 
     last = {"path": placement.path}
     for name, function in metrics.items():
         if name in row or name in last:
-            raise InputError(f"metric {name!r} has the name of a column that every comparison has; call it otherwise")
+            raise InputError(f"metric {name!r} has the name of a built-in column; choose another name")
         row[name] = _metric(name, function, placement)
     return row | last
 
@@ -110,7 +111,7 @@ def _metric(name: str, function: Callable[[Placement], float], placement: Placem
     except Exception as error:
         raise PluginError(f"{where} failed: {type(error).__name__}: {error}") from error
     if not np.isfinite(value):
-        raise PluginError(f"{where} is {value}; a metric is a finite number")
+        raise PluginError(f"{where} is {value}; expected a finite number")
     return round(value, 6)
 
 
@@ -155,10 +156,13 @@ def _consolidation(placement: Placement) -> dict[str, float]:
 
 
 def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, tightest: int) -> Floats:
-    """float64[1 + R, CURVE_POINTS]: arrived percent of the tightest resource, then allocated percent of each.
+    """Return the allocation curve, float64[1 + R, CURVE_POINTS].
 
-    rows                : int64[R]  of the placement's schema
-    requested, capacity : int64[R]  of the cluster, at the end
+    Row 0 is the arrived demand for the dominant resource, and the other rows are the allocation of each resource, all
+    in percent of capacity.
+
+    rows : int64[R]  the rows of the measured resources in the placement's schema
+    requested, capacity : int64[R]  cluster totals at the end
     """
     came = placement.workload.with_schema(placement.schema).requests[:, rows][placement.arrival]
     placed = (placement.node_rows[placement.arrival] >= 0)[:, None]
@@ -180,7 +184,7 @@ def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, ti
 
 
 def _count_evictions(placement: Placement, rows: Ints, taken: Ints) -> None:
-    """Count preempted pods until their eviction, which `node_rows` omits. taken : int64[P + 1, R]"""
+    """Add each victim to `allocation` (int64[P + 1, R]) until its eviction, since `node_rows` omits victims."""
     arrived_as = np.argsort(placement.arrival)
     for pods, bound in (placement.cluster.bound, True), (placement.workload, False):
         gone = [eviction for eviction in placement.evictions if eviction.bound == bound]

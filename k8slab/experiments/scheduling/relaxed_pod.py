@@ -1,4 +1,4 @@
-"""One pod without some of its constraints, before the policy's own filters."""
+"""Run a policy's filters on a pod with some of its constraints relaxed."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 
 V = TypeVar("V")
 
-# Lifted not on the pod but in the cluster or in the policy.
+# These kinds are relaxed in the cluster or in the policy, not in the pod.
 _OUTSIDE: Final = ("existing anti-affinity", "default spread", "added node affinity")
 
 
 class RelaxedPod:
-    """A pod, and what the filters make of it without some of its constraints.
+    """A pod whose feasible nodes can be computed under different relaxations.
 
-    asked : how many relaxed pods were put to the filters
+    evaluations : the number of relaxations that have been run through the filters
     """
 
     def __init__(self, policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> None:
@@ -52,24 +52,25 @@ class RelaxedPod:
 
     @cached_property
     def refusals(self) -> dict[Constraint, Ints]:
-        """The rows of the nodes that each constraint refuses whatever else is lifted.
+        """The rows of the nodes that each constraint rejects, whichever other constraints are relaxed.
 
-        That is said of those alone of which it can be said one by one: not of affinity and spread.
-        A user's filter is asked about the pod with its requests cut to what is free on the node,
-        and otherwise as it is.
+        Affinity and spread constraints are omitted because they cannot be evaluated in isolation.
         """
         kinds = ("node name", "node selector", "node affinity", "added node affinity", "host port", "anti-affinity")
         alone = self.constraints.of_kind(*kinds, "request", "pods")
         self.ask([self._every - {item} for item in alone])
         found = {item: np.flatnonzero(self.nodes.alive & ~self.verdict(self._every - {item})) for item in alone}
         for item in self.constraints.of_kind("gpu model"):
-            # Where no GPU has anything free the pod asks none, once it asks for no more than that.
+            # On a node with no free GPU capacity the relaxed request is zero, so the GPU model does not matter.
             refused = self._room_for_gpus & ~has_accepted_model(self.nodes, self.pods, 0)
             found[item] = np.flatnonzero(self.nodes.alive & refused)
         return found | self.constraints.rows
 
     def refused_by_users(self, rows: Ints) -> Iterator[tuple[Constraint, Ints]]:
-        """Which of these nodes each of the users' filters refuses."""
+        """Yield each custom filter with the nodes among `rows` that it rejects.
+
+        The filter sees the pod with its requests reduced to what is free on the node, and otherwise unchanged.
+        """
         users = self.constraints.of_kind("filter")
         if not users or not len(rows):
             return
@@ -87,7 +88,7 @@ class RelaxedPod:
 
     @cached_property
     def cuts(self) -> Ints:
-        """int64[R, N]: what each request must be cut by to fit; of pods how many more the node must allow."""
+        """int64[R, N]: the reduction that each request needs to fit; for "pods", the increase of the pod limit."""
         request, names = self.pods.requests[0], self.nodes.schema.names
         cuts = np.zeros((len(names), len(self.nodes)), dtype=np.int64)
         for item in self.constraints.of_kind("request", "pods"):
@@ -98,7 +99,7 @@ class RelaxedPod:
 
     @cached_property
     def _free(self) -> Ints:
-        """int64[R, N]: what is free once the pods nominated to a node are there that this one must leave room for."""
+        """int64[R, N]: the free capacity after adding the nominated pods that take precedence over this pod."""
         snapshot = self._snapshot
         free = _free_now(snapshot)
         for node in snapshot.nominating_nodes(0):
@@ -110,19 +111,19 @@ class RelaxedPod:
 
     @cached_property
     def _snapshot(self) -> Snapshot:
-        """The cluster with its GPU devices, if the policy tells them apart."""
+        """A snapshot of the cluster, with GPU devices if the policy tracks them."""
         filters = [item for item in self._policy.filters if isinstance(item, GpuDeviceFit)]
         return Snapshot(self.nodes, self.pods, filters)
 
     @property
     def _room_for_gpus(self) -> Mask:
-        """bool[N]: where some is free of the GPUs that the pod asks for."""
+        """bool[N]: the nodes with free capacity of a GPU resource that the pod requests."""
         asked = (milli_units(self.nodes.schema.names) > 0) & (self.pods.requests[0] > 0)
         return np.asarray((self._free[asked] > 0).any(axis=0))
 
     @cached_property
     def rows_that_may_count(self) -> Ints:
-        """The nodes that could open others if the pod's spread constraints counted them too."""
+        """The nodes that could make other nodes feasible if the pod's spread constraints counted them."""
         constraints: list[SpreadConstraint]
         constraints = [item.value for item in self.constraints.of_kind("spread", "default spread")]
         if any(constraint.min_domains > 1 for constraint in constraints):
@@ -132,23 +133,23 @@ class RelaxedPod:
         if self.pods.spec(0).spread:
             labels = placed.pods.labels
             here &= np.logical_or.reduce([selector_mask(item.selector, labels, len(here)) for item in constraints])
-        # Of default constraints the selector isn't known before they are counted: any pod of the namespace may match.
+        # The selector of a default constraint is not known here, so any pod in the namespace may match.
         return np.unique(placed.node_rows[here])
 
-    # -- the filters ------------------------------------------------------------------------
+    # -- filtering --------------------------------------------------------------------------
 
     def knows(self, lifted: Lifted) -> bool:
-        """Whether this was asked already."""
+        """Return whether this relaxation has been evaluated."""
         return lifted in self._verdicts
 
     def verdict(self, lifted: Lifted) -> Mask:
-        """bool[N]: the nodes that the filters asked would give the pod without these; gates and users' left out."""
+        """Return the feasible nodes under a relaxation, as bool[N]. Gates and custom filters are ignored."""
         if lifted not in self._verdicts:
             self.ask([lifted])
         return self._verdicts[lifted]
 
     def ask(self, sets: Sequence[Lifted], filters: tuple[type, ...] = SHIPPED) -> None:
-        """Put the pod, relaxed in each of these ways, to these filters: those that differ in the pod alone at once."""
+        """Run the filters on each relaxation and cache the result. Batch those that differ only in the pod."""
         together: dict[Lifted, list[Lifted]] = {}
         for lifted in sets:
             together.setdefault(_outside(lifted), []).append(lifted)
@@ -158,7 +159,7 @@ class RelaxedPod:
         self.asked += len(sets)
 
     def holds(self, lifted: Lifted, node_row: int) -> bool:
-        """Whether the filters take the pod on a node without these, its requests cut by no more than it must there."""
+        """Return whether all built-in filters accept a node under a relaxation, with minimally reduced requests."""
         names = self.nodes.schema.names
         cut = np.array([name in _resources(lifted) for name in names]) * self.cuts[:, node_row]
         cut[names.index(PODS)] = self.pods.requests[0, names.index(PODS)] if PODS in _resources(lifted) else 0
@@ -182,7 +183,7 @@ class RelaxedPod:
         return taken(self.pods, np.zeros(count, dtype=np.int64))
 
     def _request(self, lifted: Lifted) -> Ints:
-        """What asks for nothing is refused nowhere, just as what asks for no more than is free."""
+        """Return the requests with the relaxed ones set to zero, which fits wherever a reduced request fits."""
         return np.where([name in _resources(lifted) for name in self.nodes.schema.names], 0, self.pods.requests[0])
 
     def _spec(self, lifted: Lifted) -> PodSpec:
@@ -204,7 +205,7 @@ class RelaxedPod:
         )
 
     def _models(self, sets: Sequence[Lifted]) -> dict[str, Codes[str]]:
-        """The label that says which GPU models the pod accepts, where it has one."""
+        """Return the label column of accepted GPU models for each relaxation, if the pod has that label."""
         said = self.pods.labels.get(SPEC_LABEL)
         if said is None:
             return {}
@@ -214,7 +215,7 @@ class RelaxedPod:
     def _tolerations(self, lifted: Lifted) -> tuple[Toleration, ...]:
         own, more = self.pods.tolerations[0] or (), lifted & self._taints
         if more and more == self._taints:
-            return (*own, Toleration(operator="Exists"))  # one instead of as many as there are taints
+            return (*own, Toleration(operator="Exists"))  # one wildcard instead of a toleration per taint
         return (*own, *(Toleration(key, "Equal", value) for key, value in sorted(item.value for item in more)))
 
     def _filters(self, outside: Lifted) -> tuple[Filter, ...]:
@@ -231,7 +232,7 @@ class RelaxedPod:
         return tuple(relaxed(item) for item in self._policy.filters if isinstance(item, SHIPPED))
 
     def _nodes_without(self, outside: Lifted) -> NodeColumns:
-        """The nodes, of whose pods none has these anti-affinity terms."""
+        """Return the node columns with the relaxed anti-affinity terms removed from existing pods."""
         gone = frozenset(item for item in outside if item.kind == "existing anti-affinity")
         if gone and gone not in self._parted:
             terms, nominated = {item.value for item in gone}, self.nodes.nominated
@@ -246,13 +247,13 @@ class RelaxedPod:
 
 
 def _free_now(snapshot: Snapshot) -> Ints:
-    """int64[R, N]: what is free; of GPUs that are told apart what a pod that asks more could have."""
+    """Return the free capacity, int64[R, N]. For per-device GPUs it is the most that one pod could get."""
     free = snapshot.nodes.allocatable - snapshot.nodes.requested
     if snapshot.devices is not None:
         for row, unit in enumerate(milli_units(snapshot.nodes.schema.names).tolist()):
             if unit:
                 free[row] = np.minimum(free[row], snapshot.devices.most(0) // unit)
-                # Several GPUs are taken whole, also where usage that no pod explains leaves part of one.
+                # Multi-GPU requests take whole devices, even if unattributed usage leaves a fraction of one free.
                 free[row] -= np.where(free[row] > WHOLE // unit, free[row] % (WHOLE // unit), 0)
             elif snapshot.nodes.schema.names[row] == GPU_MEMORY:
                 free[row] = np.minimum(free[row], snapshot.devices.most(0))
@@ -279,7 +280,7 @@ def _without(spec: PodSpec, terms: set[PodTerm]) -> PodSpec:
 
 def _parted(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
     specs = placed.pods.specs
-    # Specs that differed in such a term alone are one now: a column holds no value twice.
+    # Specs that differed only in a removed term become equal, and a Codes column must not repeat a value.
     fewer = Codes.of(_without(spec, terms) for spec in specs.values)
     codes = np.append(fewer.codes, np.int32(-1))[specs.codes]
     return PlacedPods(replace(placed.pods, specs=Codes(codes, fewer.values)), placed.node_rows, placed.devices)
@@ -289,7 +290,7 @@ def _parted(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
 
 
 def taken(pods: PodColumns, rows: Ints) -> PodColumns:
-    """The columns of these pods, in this order; a row may come more than once."""
+    """Select pod rows in the given order. A row may be repeated."""
     return replace(
         pods,
         names=Names([pods.names[row] for row in rows.tolist()]),
@@ -306,7 +307,7 @@ def taken(pods: PodColumns, rows: Ints) -> PodColumns:
 
 
 def joined(one: PodColumns, other: PodColumns) -> PodColumns:
-    """The columns of these pods and then of the others."""
+    """Concatenate two sets of pod columns."""
 
     def of(pods: PodColumns, key: str) -> Codes[str]:
         return pods.labels.get(key) or Codes.none(len(pods))
@@ -327,16 +328,16 @@ def joined(one: PodColumns, other: PodColumns) -> PodColumns:
 
 
 def as_it_is(snapshot: Snapshot, pod: int) -> NodeColumns:
-    """A snapshot's nodes with the pods that are there now, bound or assumed, as columns to count afresh.
+    """Return a snapshot's nodes with their bound and assumed pods, as input for a new snapshot.
 
-    pod : of the snapshot; of nominated pods only those stay that it must leave room for
+    Of the nominated pods, only those that take precedence over the snapshot's pod in row `pod` are kept.
     """
     guests = [(guest, node) for node in range(len(snapshot.nodes)) for guest in snapshot.guests(node)]
     parts, requested, table = [], snapshot.nodes.requested.copy(), snapshot.devices
     for crowd in (snapshot.bound, snapshot.incoming):
         mine = [(guest.row, node) for guest, node in guests if guest.crowd is crowd]
         rows, there = np.array(mine, dtype=np.int64).reshape(-1, 2).T
-        # What a pod counts for beside its request is added again when a snapshot is made of this.
+        # Subtract each pod's adjustments to its request, because the new snapshot adds them again.
         for row, extra in enumerate(crowd.extras(rows)[0].T):
             np.subtract.at(requested[row], there, extra)
         parts.append(PlacedPods(taken(crowd.pods, rows), there, table and table.held_by(crowd, rows)))

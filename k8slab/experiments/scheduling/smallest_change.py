@@ -1,11 +1,12 @@
-"""The smallest change that would let a pod run that no node takes: which constraints, and on which nodes.
+"""Search for the smallest sets of constraints to relax so that an unschedulable pod fits a node.
 
-Most constraints refuse a node whatever else is lifted: a taint, a label, a request, a port. What
-a node needs lifted of these is read off once, and no set that lacks any of it is tried there.
-The others hang together: which nodes a spread constraint counts follows from labels and taints,
-and what "near" means from all affinity terms at once. Of these every set is tried, the smallest
-first, by putting the relaxed pod to the policy's own filters; and what is told first is put to all
-of them once more.
+Most constraints are independent: a taint, label, request or port rejects a node regardless of which other constraints
+are relaxed. These rejections are computed once per node, and a node is considered only for sets that include all of
+them.
+
+The other constraints are coupled. Labels and taints determine which nodes a spread constraint counts, and affinity
+terms are matched jointly. Their combinations are enumerated in order of size and checked with the policy's filters. The
+first result is verified again with all built-in filters.
 """
 
 from __future__ import annotations
@@ -33,25 +34,33 @@ if TYPE_CHECKING:
 
     from k8slab.policies import Policy
 
-# A change of more constraints than this is no small one.
+# The largest number of constraints in one change.
 MOST: Final = 4
-# So many relaxed pods are put to the filters; it takes many constraints that hang together to need more.
+# The search budget in relaxations. Only pods with many coupled constraints reach it.
 TRIED: Final = 300
-# The filters that need to see a relaxed pod as a whole. What the others refuse is known by then.
+# The filters that must run on each relaxation. The rejections of all other filters are precomputed.
 _RELATING: Final = (PodTopologySpread, InterPodAffinity)
 _SHOWN: Final = 3
 
 
 @dataclass(frozen=True, eq=False)
 class Change:
-    """Constraints that would have to be lifted, all of them, and what that would open.
+    """A set of constraints to relax together, and the nodes that become feasible.
 
-    constraints : in the order of kube-scheduler's filters; () where the pod fits as it is
-    nodes       : names of the nodes that would take it, in row order
-    best        : the one where requests would have to be cut least, by the sum of their shares; the first of equals
-    cuts        : by how much there, by resource in its unit; of pods how many more the node must allow
-    share       : the sum of the shares
-    enough      : how many of the nodes these cuts are enough for
+    Attributes
+    ----------
+    constraints : tuple of Constraint
+        In the order of kube-scheduler's filters. Empty if the pod already fits.
+    nodes : tuple of str
+        The nodes that become feasible, in row order.
+    best : str
+        The node with the smallest sum of relative request reductions; the first one in a tie.
+    cuts : mapping of str to int
+        The reduction of each request on `best`, in the resource's unit. For "pods", the increase of the pod limit.
+    share : float
+        The sum of the reductions on `best`, each as a fraction of its request.
+    enough : int
+        The number of `nodes` on which these reductions are sufficient.
     """
 
     constraints: tuple[Constraint, ...]
@@ -63,10 +72,10 @@ class Change:
 
     @property
     def text(self) -> str:
-        """What would have to be lifted: "it tolerated {dedicated: gpu} and it asked for 500m less cpu"."""
+        """The change as a clause, such as "it tolerated {dedicated: gpu} and it requested 500m less cpu"."""
         told = joined(self._lifted(item) for item in self.constraints)
         more = len(self.nodes) - self.enough
-        return f"{told} (on {more:,} of them more than that)" if more else told
+        return f"{told} (a larger change is needed on {more:,} of them)" if more else told
 
     def _lifted(self, item: Constraint) -> str:
         if not item.resource:
@@ -78,7 +87,7 @@ class Change:
 
     @property
     def where(self) -> str:
-        """The nodes that it opens: "3 nodes (a, b, ...)", the best first."""
+        """The nodes that become feasible as text, best first, such as "3 nodes (a, b, c)"."""
         names = dict.fromkeys([self.best, *self.nodes])
         few = [*names][:_SHOWN]
         return f"{counted(len(names), 'node')} ({', '.join(few)}{', ...' if len(names) > len(few) else ''})"
@@ -86,12 +95,24 @@ class Change:
 
 @dataclass(frozen=True, eq=False)
 class SmallestChange:
-    """The smallest changes that would let a pod run: all sets of the fewest constraints.
+    """All smallest sets of constraints to relax so that a pod becomes schedulable.
 
-    changes  : those that open most nodes first, of these the one that cuts requests least; () if none is so small
-    nodes    : how many nodes there are
-    fewest   : no node needs fewer constraints lifted than this, as far as they can be told one by one
-    complete : False if the search was broken off: there may be others
+    Returned by `Explanation.smallest_change`.
+
+    Attributes
+    ----------
+    pod : str
+        The name of the pod.
+    policy : str
+        The name of the policy.
+    changes : tuple of Change
+        Sorted by most feasible nodes, then by smallest request reduction. Empty if no small enough change was found.
+    nodes : int
+        The number of nodes in the cluster.
+    fewest : int
+        A lower bound on the size of a change: the fewest independent constraints that reject any one node.
+    complete : bool
+        False if the search reached its budget, so that other changes may exist.
     """
 
     pod: str
@@ -103,12 +124,12 @@ class SmallestChange:
 
     @property
     def size(self) -> int:
-        """How many constraints must be lifted: 0 if the pod fits as it is, -1 if no change is known."""
+        """The number of constraints to relax: 0 if the pod already fits, -1 if no change was found."""
         return len(self.changes[0].constraints) if self.changes else -1
 
     @cached_property
     def frame(self) -> pd.DataFrame:
-        """One row a change and constraint, see FRAMES["smallest_change"]."""
+        """One row per change and constraint; see `k8slab.analysis.FRAMES["smallest_change"]`."""
         import pandas as pd
 
         rows = [(number, change, item) for number, change in enumerate(self.changes) for item in change.constraints]
@@ -134,28 +155,28 @@ class SmallestChange:
 
     @property
     def text(self) -> str:
-        """The same in two or three sentences."""
+        """A summary in two or three sentences."""
         if not self.nodes:
-            return f"{self.pod} can't run: there are no nodes."
+            return f"{self.pod} cannot run: there are no nodes."
         if not self.changes:
             return f"No change of up to {MOST} constraints {self._none_known}"
         if not self.size:
-            return f"{self.pod} needs no change: {self.changes[0].where} would take it as it is."
+            return f"{self.pod} needs no change: it already fits on {self.changes[0].where}."
         told = [f"on {change.where} if {change.text}" for change in self.changes[:_SHOWN]]
         rest = len(self.changes) - len(told)
-        more = f" Of {counted(rest, 'more change')} as small .frame tells." if rest else ""
+        more = f" See .frame for {counted(rest, 'more change')} of the same size." if rest else ""
         return f"{self.pod} would run {'; or '.join(told)}.{more}{'' if self.complete else self._broken_off}"
 
     @property
     def _none_known(self) -> str:
         if not self.complete:
-            return f"is known that would let {self.pod} run.{self._broken_off}"
-        least = f" Each node needs at least {self.fewest} lifted." if self.fewest > MOST else ""
+            return f"was found that would let {self.pod} run.{self._broken_off}"
+        least = f" Each node needs at least {self.fewest} constraints relaxed." if self.fewest > MOST else ""
         return f"would let {self.pod} run.{least}"
 
     @property
     def _broken_off(self) -> str:
-        return f" The search was broken off after {TRIED:,} relaxed pods, so there may be others."
+        return f" The search stopped after {TRIED:,} combinations, so other changes may exist."
 
     def __repr__(self) -> str:
         return f"<SmallestChange {self.text}>"
@@ -169,24 +190,21 @@ class SmallestChange:
 
 
 def smallest_change(policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> SmallestChange:
-    """The fewest constraints that must be lifted so that some node takes a pod, and all sets as small.
+    """Return all smallest sets of constraints to relax so that the pod in row `pod` of `pods` fits a node.
 
-    pod : its index in `pods`; none of the others is looked at
-
-    What lifting a constraint means stands in `Constraint`. Sets of up to MOST are tried. All
-    other pods stay where they are: who would have to go is preemption's question. Changes
-    nothing. Raises PluginError where a user's plug-in misbehaves.
+    `Constraint` defines what relaxing means. Sets of up to `MOST` constraints are tried. The other rows of `pods` are
+    ignored, no pod is preempted, and the inputs are not modified. Raises PluginError if a custom plugin fails.
     """
     return _Search(RelaxedPod(policy.for_pod(pods, pod), nodes, pods, pod)).run(policy.name)
 
 
 def smallest_change_on(policy: Policy, snapshot: Snapshot, pod: int) -> SmallestChange:
-    """The same for a pod of a snapshot, with the pods that came and went since it was made."""
+    """Run `smallest_change` on the current state of a snapshot."""
     return smallest_change(policy, as_it_is(snapshot, pod), snapshot.pods, pod)
 
 
 class _Search:
-    """Sets of constraints in increasing size, until one opens a node."""
+    """Tries sets of constraints in order of size until one makes a node feasible."""
 
     def __init__(self, relaxed: RelaxedPod) -> None:
         self._relaxed = relaxed
@@ -204,7 +222,7 @@ class _Search:
         self._asked_before = relaxed.asked
 
     def run(self, policy: str) -> SmallestChange:
-        """The answer."""
+        """Run the search. `policy` is the policy name for the result."""
         relaxed, changes, complete = self._relaxed, [], True
         for size in range(MOST + 1):
             candidates, complete = self._candidates(size)
@@ -218,7 +236,7 @@ class _Search:
         if changes:
             first = changes[0]
             held = relaxed.holds(frozenset(first.constraints), relaxed.nodes.names.row(first.best))
-            assert held, f"the policy's own filters refuse on {first.best} what was found: {found.text}"
+            assert held, f"the policy's filters reject {first.best} despite the change: {found.text}"
         return found
 
     def _numbers(self, constraints: Iterable[Constraint]) -> list[int]:
@@ -243,10 +261,10 @@ class _Search:
             enough=int((cuts <= cuts[:, [best]]).all(axis=0).sum()),
         )
 
-    # -- what each node needs ----------------------------------------------------------
+    # -- independent constraints -------------------------------------------------------
 
     def _needed(self) -> list[set[Constraint]]:
-        """By node row the constraints that refuse it whatever else is lifted."""
+        """Return, for each node row, the constraints that reject it whichever others are relaxed."""
         needs: list[set[Constraint]] = [set() for _ in range(len(self._relaxed.nodes))]
         for item, rows in self._relaxed.refusals.items():
             for row in rows.tolist():
@@ -257,19 +275,19 @@ class _Search:
                 needs[row].add(item)
         return needs
 
-    # -- what hangs together ------------------------------------------------------------
+    # -- coupled constraints ------------------------------------------------------------
 
     def _hang_together(self) -> list[Constraint]:
-        """Those of which one alone may refuse a node or not, as others of them are lifted."""
+        """Return the constraints whose result depends on which other constraints are relaxed."""
         found = self._relaxed.constraints
         kinds = ["spread", "default spread", "affinity"]
         if found.promised:
-            # A slip of kube-scheduler: nominated pods' terms count only while some other term has to be looked at.
+            # A kube-scheduler quirk: the terms of nominated pods apply only if some other term must be checked.
             kinds += ["anti-affinity", "existing anti-affinity"]
         return found.of_kind(*kinds)
 
     def _decide_who_counts(self) -> list[Constraint]:
-        """Those that decide which nodes the pod's spread constraints count."""
+        """Return the constraints that determine which nodes the pod's spread constraints count."""
         found = self._relaxed.constraints
         spread = [item.value for item in found.of_kind("spread", "default spread")]
         labels = ["node selector", "node affinity"] if any(item.honor_affinity for item in spread) else []
@@ -277,10 +295,10 @@ class _Search:
         return found.of_kind(*labels, *taints)
 
     def _may_help_elsewhere(self) -> list[Constraint]:
-        """Those whose lifting may open nodes that they don't refuse themselves.
+        """Return the constraints whose relaxation can make nodes feasible that they do not reject themselves.
 
-        Where more nodes count in a spread, the least that a domain holds grows only by nodes that
-        hold some of the pods that are counted, and how many domains there are by any node.
+        When a spread constraint counts more nodes, the minimum per domain can rise only through nodes with matching
+        pods, whereas any node can add a domain.
         """
         deciding = self._hanging.difference(self._together)
         rows = self._relaxed.rows_that_may_count.tolist() if deciding else []
@@ -291,7 +309,7 @@ class _Search:
     # -- sets of one size ------------------------------------------------------------------
 
     def _candidates(self, size: int) -> tuple[list[Lifted], bool]:
-        """The sets of a size that may open a node, and whether these are all."""
+        """Return the candidate sets of one size, and whether the budget allowed all of them."""
         found: dict[Lifted, None] = {}
         unknown: dict[Lifted, None] = {}
         left, complete = TRIED - (self._relaxed.asked - self._asked_before), True
@@ -313,11 +331,11 @@ class _Search:
                 yield from (need.union(extra) for extra in combinations(others, size - len(need)))
 
     def _key(self, lifted: Lifted) -> Lifted:
-        """What is asked for a set: sets that differ only in what stands alone are judged alike."""
+        """Return the relaxation to evaluate for a set. Sets that differ only in independent constraints share it."""
         return self._independent | (lifted & self._hanging)
 
     def _opened(self, lifted: Lifted) -> Ints:
-        """The rows of the nodes that a set opens."""
+        """Return the rows of the nodes that a relaxation makes feasible."""
         parts = (frozenset(part) for size in range(len(lifted) + 1) for part in combinations(lifted, size))
         rows = np.array(sorted(row for part in parts for row in self._groups.get(part, ())), dtype=np.int64)
         return np.asarray(rows[self._relaxed.verdict(self._key(lifted))[rows]])

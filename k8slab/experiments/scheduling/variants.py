@@ -1,4 +1,4 @@
-"""what_if(): one placement under many changes at once, on all cores, over one copy of the inputs."""
+"""`what_if`, which runs variants of one placement in parallel on shared inputs."""
 
 from __future__ import annotations
 
@@ -48,10 +48,18 @@ Changes = Mapping[str, Any]
 
 @dataclass(frozen=True, eq=False)
 class WhatIf:
-    """The placements of all variants, in their order.
+    """The placements of several variants, as returned by `what_if`.
 
-    placements : variant -> Placement, each as `schedule` gives it
-    frame      : one row a variant, see FRAMES["what_if"]
+    `result[name]` returns the placement of one variant, and `len(result)` the number of variants.
+
+    Attributes
+    ----------
+    variants : mapping of str to mapping
+        The changes of each variant.
+    placements : mapping of str to Placement
+        The placement of each variant, in the order of `variants`.
+    frame : DataFrame
+        One row per variant. `k8slab.analysis.FRAMES["what_if"]` describes the columns.
     """
 
     variants: Mapping[str, Changes]
@@ -67,7 +75,25 @@ class WhatIf:
         return len(self.placements)
 
     def plot(self, metric: str = "placed_percent", ax: Axes | None = None) -> Axes:
-        """One bar a variant of a number of `frame`. Raises UnknownName for a column that isn't one."""
+        """Plot one metric as a bar per variant.
+
+        Parameters
+        ----------
+        metric : str, default "placed_percent"
+            A numeric column of `frame`.
+        ax : Axes, optional
+            The axes to draw on. By default a new figure is created.
+
+        Returns
+        -------
+        Axes
+            The axes with the chart.
+
+        Raises
+        ------
+        UnknownName
+            If `metric` is not a numeric column of `frame`.
+        """
         from k8slab.analysis.scheduling.comparison_plots import metric_name
         from k8slab.analysis.style import color, finish, names_on_y, new_axes
 
@@ -81,7 +107,13 @@ class WhatIf:
         return finish(axes, "What if", metric_name(metric), "", grid="x")
 
     def manifest(self) -> dict[str, Any]:
-        """What this was made from: versions, hashes of the inputs, and each variant's policy, seed and changes."""
+        """Return the settings that produced this result.
+
+        Returns
+        -------
+        dict
+            Package versions, input hashes, arrival order, departures, and the policy, seed and changes of each variant.
+        """
         first = next(iter(self.placements.values()))
         told = {}
         for name, placement in self.placements.items():
@@ -104,7 +136,7 @@ class WhatIf:
 
     def _repr_html_(self) -> str:
         first = next(iter(self.placements))
-        what = f"<p>{len(self)} variants; <code>moved</code> counts pods against {escape(first)}.</p>"
+        what = f"<p>{len(self)} variants; <code>moved</code> counts pods placed differently than in {escape(first)}.</p>"
         table: str = self.frame.to_html(index=False, float_format=lambda value: f"{value:.1f}")
         return what + table
 
@@ -123,26 +155,61 @@ def what_if(
     workers: int | None = None,
     gpu_model: GpuModel = "devices",
 ) -> WhatIf:
-    """Place a workload under many variants in one call, in parallel on the cores; gives a WhatIf.
+    """Place a workload under several variants of the policy or the requests, in parallel.
 
-    variants : name -> what is changed, {} for nothing:
-               "policy": a name or a Policy; "seed": a number; "ties": "lowest" or "random";
-               "weights": {score: weight} on the policy's scores; "gpu_model": "devices" or "pooled";
-               "requests": a factor, or {resource: factor}, of what pods ask, rounded up; not of "pods"
-    policy, seed, ties, order, departures, gpu_model : as in `schedule`, for all variants that don't change them
-    workers  : variants at a time, one a core if not given; the result is the same whatever the number
+    Each placement equals the result of the corresponding `schedule` call. Variants with equal requests share one copy
+    of the inputs.
 
-    Each placement is the one that `schedule` gives. The columns of cluster and workload are made
-    once and shared by all variants that ask the same.
-    Raises UnknownName or InputError before the first run for what can't be used. Ctrl-C raises Interrupted, whose
-    `partial` is the WhatIf of the variants that had finished (None if there are none).
+    Parameters
+    ----------
+    cluster : Cluster
+        The nodes, including any pods that already run on them.
+    workload : Workload
+        The pods to place.
+    variants : mapping of str to mapping
+        The name of each variant and its changes; `{}` changes nothing. The supported keys are:
 
+        - "policy", "seed", "ties", "gpu_model": replace the argument of the same name.
+        - "weights": `{score name: weight}`, which sets weights of the policy's score plugins.
+        - "requests": a factor, or `{resource: factor}`, by which pod requests are multiplied and then rounded up. The
+          "pods" resource cannot be scaled.
+    policy : str or Policy, default "kube-default"
+        The policy of variants that do not set one; see `schedule`.
+    seed : int, default 0
+        The seed of variants that do not set one.
+    ties : {"lowest", "random"}, optional
+        The tie-breaking rule of variants that do not set one. By default the policy's rule.
+    order : array-like of int, shape (pods,), optional
+        The workload rows in arrival order, for all variants. By default the order of the workload.
+    departures : array-like of int, shape (pods,), optional
+        As in `schedule`, for all variants.
+    progress : bool, optional
+        False hides the progress bar, which is shown by default.
+    workers : int, optional
+        The number of parallel runs; by default one per core. It does not affect the result.
+    gpu_model : {"devices", "pooled"}, default "devices"
+        The GPU model of variants that do not set one; see `schedule`.
+
+    Returns
+    -------
+    WhatIf
+        The placement and the metrics of each variant.
+
+    Raises
+    ------
+    UnknownName, InputError
+        Before the first run, if an argument or a variant is invalid.
+    Interrupted
+        After Ctrl-C. `error.partial` is the WhatIf of the finished variants, or None.
+
+    Examples
+    --------
     >>> import k8slab
     >>> cluster = k8slab.Cluster.synthetic(20)
     >>> workload = k8slab.Workload.synthetic(200, cluster=cluster)
-    >>> result = k8slab.what_if(cluster, workload, {"as it is": {}, "a third more": {"requests": 4 / 3}})
+    >>> result = k8slab.what_if(cluster, workload, {"baseline": {}, "a third more": {"requests": 4 / 3}})
     >>> result.frame[["variant", "placed"]].values.tolist()
-    [['as it is', 200], ['a third more', 187]]
+    [['baseline', 200], ['a third more', 187]]
     """
     check_inputs(cluster, workload)
     chosen = as_policy(policy)
@@ -152,7 +219,7 @@ def what_if(
         check_gpu_model(gpu_model),
     )  # fmt: skip
     if workers is not None and workers < 1:
-        raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
+        raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
     done: dict[str, _Done] = {}
     try:
         with progress_bar("what if", len(plan.cases), show=progress is not False) as bar:
@@ -167,7 +234,7 @@ def what_if(
 
 @dataclass(frozen=True)
 class _Case:
-    """What a variant is placed by; `workload` and `given` are shared."""
+    """The inputs of one variant. Variants with equal requests share `workload` and `inputs`."""
 
     policy: Policy
     seed: int
@@ -179,7 +246,7 @@ class _Case:
 
 @dataclass(frozen=True, eq=False)
 class _Done:
-    """A variant's placement, and its numbers."""
+    """The placement and the metrics of one variant."""
 
     placement: Placement
     row: dict[str, Any]
@@ -206,9 +273,9 @@ class _Plan:
         departures: npt.ArrayLike | None,
         gpu_model: GpuModel,
     ) -> _Plan:
-        """Raises InputError or UnknownName for what can't be placed."""
+        """Validate the variants and build their inputs. Raises InputError or UnknownName if one is invalid."""
         if not isinstance(variants, Mapping) or not variants:
-            raise InputError(f"variants is {variants!r}; wanted a mapping of a name to its changes, one or more")
+            raise InputError(f"variants is {variants!r}; expected a non-empty mapping of names to changes")
         if not len(cluster):
             raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
         arrival = checked_order(order, len(workload))
@@ -249,7 +316,7 @@ class _Plan:
         return _Done(placement, measured_row(placement, {}))
 
     def result(self, done: Mapping[str, _Done]) -> WhatIf | None:
-        """By the variants' order, whatever order they finished in."""
+        """Collect the finished variants in their declared order. Return None if none has finished."""
         names = [name for name in self.cases if name in done]
         if not names:
             return None
@@ -268,17 +335,17 @@ class _Plan:
 
 def _check(name: str, changes: object) -> None:
     if not isinstance(changes, Mapping):
-        raise InputError(f"variant {name!r} is {changes!r}; wanted a mapping such as {{'seed': 1}}, {{}} for no change")
+        raise InputError(f"variant {name!r} is {changes!r}; expected a mapping such as {{'seed': 1}}, or {{}}")
     for key in changes:
         if key not in CHANGES:
             raise UnknownName(f"change of variant {name!r}", str(key), CHANGES)
     weights = changes.get("weights", {})
     if not isinstance(weights, Mapping):
-        raise InputError(f"variant {name!r}: weights is {weights!r}; wanted a mapping of a score to its weight")
+        raise InputError(f"variant {name!r}: weights is {weights!r}; expected a mapping of score names to weights")
 
 
 def _factors(name: str, given: Any, workload: Workload) -> dict[str, float]:
-    """Of each resource whose requests change."""
+    """Return the scaling factor of each resource whose requests change."""
     names = [resource for resource in workload.schema.names if resource != PODS]
     factors = given if isinstance(given, Mapping) else dict.fromkeys(names, given)
     for resource, factor in factors.items():
@@ -286,26 +353,26 @@ def _factors(name: str, given: Any, workload: Workload) -> dict[str, float]:
             raise UnknownName(f"resource of variant {name!r}", resource, names)
         number = is_number(factor)
         if not number or not 0 <= factor < np.inf:
-            raise InputError(f"variant {name!r}: requests of {resource} times {factor!r}; wanted a number, 0 or more")
+            raise InputError(f"variant {name!r}: the {resource} factor is {factor!r}; expected a number, 0 or more")
     return {resource: float(factor) for resource, factor in factors.items() if factor != 1}
 
 
 def _plain(given: Any) -> float | dict[str, float]:
-    """Factors of requests, as JSON can hold them."""
+    """Convert request factors to JSON-compatible values."""
     if isinstance(given, Mapping):
         return {resource: float(factor) for resource, factor in given.items()}
     return float(given)
 
 
 def _exact(factor: float) -> Fraction:
-    """The simplest fraction that this float stands for: 11/10 for 1.1, which itself is a little more."""
+    """Return the simplest fraction that rounds to this float: 11/10 for 1.1, whose float is slightly larger."""
     whole = Fraction(factor)
     simpler = (whole.limit_denominator(10**digits) for digits in range(1, 17))
     return next((near for near in simpler if float(near) == factor), whole)
 
 
 def _scaled(name: str, workload: Workload, factors: Mapping[str, float]) -> Workload:
-    """The workload that asks so many times as much. Raises InputError for amounts that no frame may have."""
+    """Return the workload with scaled requests. Raises InputError if an amount reaches 2**53."""
     from k8slab.datasets.tables.reader import LIMIT
 
     if not factors:
@@ -317,8 +384,8 @@ def _scaled(name: str, workload: Workload, factors: Mapping[str, float]) -> Work
         amounts, where = np.unique(requests[:, row], return_inverse=True)
         more = [-(-amount * times.numerator // times.denominator) for amount in amounts.tolist()]
         if more and more[-1] >= LIMIT:
-            told = f"requests of {resource} times {factor:g} are {more[-1]:.3g} at the most"
-            raise InputError(f"variant {name!r}: {told}; wanted below 2^53")
+            told = f"requests of {resource} times {factor:g} reach {more[-1]:.3g}"
+            raise InputError(f"variant {name!r}: {told}; expected less than 2^53")
         requests[:, row] = np.array(more, dtype=np.int64)[where]
     told = ", ".join(f"{resource} times {factor:g}" for resource, factor in factors.items())
     return replace(workload, requests=requests, source=f"{workload.source}; requests of {told}")

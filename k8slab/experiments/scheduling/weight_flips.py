@@ -1,4 +1,4 @@
-"""What a policy's weights do: which decisions of a placement would have gone elsewhere with another weight."""
+"""Sensitivity of the decisions of a placement to the score weights."""
 
 from __future__ import annotations
 
@@ -20,30 +20,47 @@ if TYPE_CHECKING:
 def weight_flips(
     placement: Placement, factors: Sequence[float] = (0.0, 0.5, 2.0, 10.0), *, every: int = 1, progress: bool = False
 ) -> pd.DataFrame:
-    """For each score and factor, how many decisions its weight times that factor would have turned.
+    """Count the decisions that would change if one score weight were multiplied by a factor.
 
-    factors : what to multiply one weight by, the others as they are; 0 leaves the score out
-    every   : look at each so-manyth pod that arrived only; a decision takes a millisecond or more
+    Each decision is replayed on the cluster state of the original run, so a changed decision does not affect later
+    ones. A decision flips if the chosen node loses the highest total score; a new tie does not count. Unschedulable
+    pods are ignored.
 
-    Each decision is looked at as it stood: before it all pods went where they went. It is
-    turned if the chosen node is no longer among the best; that it might have lost a tie
-    doesn't count. Pods that no node could take made no choice. Gives FRAMES["weight_flips"].
-    Raises InputError for a factor below 0 or a step below 1.
+    Parameters
+    ----------
+    placement : Placement
+        The run to analyze.
+    factors : sequence of float, default (0.0, 0.5, 2.0, 10.0)
+        The factors to apply to one weight at a time. 0 disables the score plugin.
+    every : int, default 1
+        Replay only every n-th arrival. Each decision takes a millisecond or more.
+    progress : bool, default False
+        Whether to show a progress bar.
+
+    Returns
+    -------
+    DataFrame
+        One row per score plugin and factor. `k8slab.analysis.FRAMES["weight_flips"]` describes the columns.
+
+    Raises
+    ------
+    InputError
+        If a factor is negative or not finite, or `every` is less than 1.
     """
     import pandas as pd
 
     if every < 1:
-        raise InputError(f"every={every!r}: wanted 1 or more")
+        raise InputError(f"every={every!r}: expected 1 or more")
     for factor in factors:
         if not 0 <= factor < np.inf:
-            raise InputError(f"factor {factor!r} of a weight: wanted a number from 0 up")
+            raise InputError(f"weight factor {factor!r}: expected a number, 0 or more")
     profiles = placement.policy.profiles
     scores = list(dict.fromkeys((score.name, float(weight)) for one in profiles for score, weight in one.scores))
     names = [name for name, _ in scores]
     turned = np.zeros((len(names), len(factors)), dtype=np.int64)
     looked = 0
     numbers = range(0, len(placement), every)
-    with progress_bar("turning weights", len(numbers), show=progress) as bar:
+    with progress_bar("varying weights", len(numbers), show=progress) as bar:
         for done, judged in enumerate(placement.replay(numbers)):
             if judged.chosen >= 0:
                 looked += 1
@@ -65,7 +82,7 @@ def weight_flips(
 
 
 def _turned(judged: Evaluation, factors: Sequence[float]) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
-    """bool[K, F]: whether the chosen node would no longer be among the best."""
+    """Return bool[scores, factors]: whether the chosen node would lose the highest total score."""
     feasible, chosen = judged.feasible, judged.chosen
     weighted = judged.weights[:, None] * judged.normalized
     turned = np.zeros((len(weighted), len(factors)), dtype=np.bool_)
