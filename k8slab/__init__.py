@@ -1,11 +1,11 @@
-"""k8slab: a laboratory for Kubernetes scheduling, exact and fast, in a notebook.
+"""k8slab: fast, exact Kubernetes scheduling experiments for notebooks and scripts.
 
     import k8slab
     cluster, workload = k8slab.datasets.openb()
     placement = k8slab.schedule(cluster, workload, policy="best-fit")
     k8slab.compare(cluster, workload).to_html("report.html")
 
-Names load when first used, so importing this costs next to nothing.
+Names are imported on first use, so `import k8slab` is fast.
 """
 
 from __future__ import annotations

@@ -1,29 +1,30 @@
-"""Every error k8slab raises on purpose: one small tree.
+"""The exceptions and warnings of k8slab.
 
     K8slabError
-    ├── InputError (ValueError)         what was handed in can't be used: a frame, a file, an option
-    │   ├── QuantityError               "1.5Gib" is no Kubernetes quantity
-    │   ├── UnknownName                 no policy, column or node of that name; the nearest is said
-    │   ├── MembershipError             a change of a Raft cluster's members that can't be made now
-    │   ├── EntryTooLarge               a proposal larger than Raft's configuration allows
-    │   └── ForeignMessage              a Raft message of another cluster, or of no member
-    ├── NotEnoughCapacity               a verb would put more on a node than it has
-    ├── AdmissionRefused                a quota or limit of its namespace keeps a pod out
-    ├── StateConflict                   a verb that the state forbids: binding a pod that is bound
-    │   ├── LogConflict                 a Raft log would contradict what is committed: the member must stop
-    │   ├── StoreLies                   a Raft member's store holds what it can't have left there
-    │   ├── MemberStopped               a Raft member that has stopped answers nothing
-    │   └── NotLeader                   only the leader of a cluster decides
-    │       └── NotCommitted            it led, but its majority could not be reached: perhaps decided, perhaps not
-    ├── MetricUnavailable               an autoscaler's metric can't be evaluated now; `code` says why
-    ├── InvariantBroken                 the Raft lab saw what must never happen; `rule` names it
-    ├── PluginError                     a user's plug-in returned NaN, a wrong shape, did not compile
-    ├── OutputError (OSError)           a folder or file can't be written
-    └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds what was already computed
+    ├── InputError (ValueError)         an invalid frame, file or option
+    │   ├── QuantityError               an invalid Kubernetes quantity, such as "1.5Gib"
+    │   ├── UnknownName                 an unknown policy, column or node; suggests the closest name
+    │   ├── MembershipError             a Raft membership change that is not currently allowed
+    │   ├── EntryTooLarge               a proposal that exceeds the configured Raft entry size
+    │   └── ForeignMessage              a Raft message from another cluster or from a non-member
+    ├── NotEnoughCapacity               an operation would exceed a node's allocatable resources
+    ├── AdmissionRefused                a namespace quota or limit rejects a pod
+    ├── StateConflict                   an operation that the state forbids, such as binding a bound pod
+    │   ├── LogConflict                 a Raft log would contradict committed entries; the member must stop
+    │   ├── StoreCorrupted              a Raft member's store holds data that the member cannot have written
+    │   ├── MemberStopped               a call to a stopped Raft member
+    │   └── NotLeader                   a command sent to a member that is not the leader
+    │       └── NotCommitted            the leader could not reach a majority; the outcome is unknown
+    ├── MetricUnavailable               an autoscaler metric cannot be evaluated; `code` gives the reason
+    ├── InvariantBroken                 the Raft lab detected a safety violation; `rule` names the invariant
+    ├── PluginError                     a custom plugin returned NaN or a wrong shape, or failed to compile
+    ├── OutputError (OSError)           a folder or file cannot be written
+    └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
-Those that only one part raises stand there: in `k8slab.domain.raft.errors`, `k8slab.domain.pod_autoscaling.horizontal.values`,
-`k8slab.simulation.raft.invariants`.
-"No node fits" is none of these: it is a result.
+Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
+`k8slab.domain.pod_autoscaling.horizontal.values` and `k8slab.simulation.raft.invariants`.
+
+An unschedulable pod is a result, not an error.
 """
 
 from __future__ import annotations
@@ -34,15 +35,18 @@ from typing import Any
 
 
 class K8slabError(Exception):
-    """Root of every error that k8slab raises on purpose.
+    """The base class of all errors that k8slab raises deliberately.
 
-    `partial` is the result of what had finished when it was raised, if there is one.
+    Attributes
+    ----------
+    partial : object or None
+        The result of the work that finished before the error, if any.
     """
 
     partial: Any = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """As it is, from one process to another, whatever it was made of."""
+        """Pickle without calling `__init__`, whose signature differs between subclasses."""
         return _again, (type(self), self.args, self.__dict__)
 
 
@@ -54,7 +58,7 @@ def _again(kind: type[K8slabError], args: tuple[Any, ...], told: dict[str, Any])
 
 
 class InputError(K8slabError, ValueError):
-    """What was handed in can't be used; the message says what was found and what is wanted."""
+    """An argument, frame or file is invalid. The message states the actual and the expected value."""
 
 
 class InputWarning(UserWarning):
@@ -62,44 +66,64 @@ class InputWarning(UserWarning):
 
 
 class QuantityError(InputError):
-    """A text that is no Kubernetes quantity."""
+    """A value is not a valid Kubernetes quantity or duration."""
 
 
 class UnknownName(InputError):
-    """A name that nothing has; the message gives the nearest one that exists."""
+    """A name does not exist. The message suggests the closest known name.
+
+    Parameters
+    ----------
+    kind : str
+        The kind of item, such as "policy".
+    name : object
+        The unknown name.
+    known : iterable of str
+        The valid names. The message lists them if there are at most 30.
+    hint : str, default ""
+        Text to append to the message.
+    """
 
     def __init__(self, kind: str, name: object, known: Iterable[str], hint: str = "") -> None:
         options = sorted(known)
         folded = {option.casefold(): option for option in options}
         near = difflib.get_close_matches(str(name).casefold(), folded, n=1, cutoff=0.5)
         guess = f"; did you mean {folded[near[0]]!r}?" if near else "."
-        # A few names help, a thousand don't.
+        # A long list would bury the message.
         listing = f" Known: {', '.join(options)}." if 0 < len(options) <= 30 else ""
         super().__init__(f"unknown {kind} {str(name)!r}{guess}{listing}{' ' + hint if hint else ''}")
 
 
 class NotEnoughCapacity(K8slabError):
-    """A node can't hold what a verb would put on it."""
+    """An operation would exceed the allocatable resources of a node."""
 
 
 class AdmissionRefused(K8slabError):
-    """A pod that its namespace's quotas or limits don't admit; the message says what is used, and the limit."""
+    """A namespace's quota or limit range rejects a pod. The message gives the usage and the limit."""
 
 
 class StateConflict(K8slabError):
-    """A verb that the state of a pod or node forbids."""
+    """An operation is not allowed in the current state of a pod or node."""
 
 
 class PluginError(K8slabError):
-    """A user's plug-in failed, returned NaN or a wrong shape, or did not compile."""
+    """A custom plugin raised an exception, returned NaN or a wrong shape, or failed to compile."""
 
 
 class OutputError(K8slabError, OSError):
-    """A folder or file that can't be written."""
+    """A folder or file cannot be written."""
 
 
 class Interrupted(K8slabError, KeyboardInterrupt):
-    """Ctrl-C came; `partial` is the result of what had finished by then."""
+    """The user pressed Ctrl-C.
+
+    Parameters
+    ----------
+    message : str
+        The error message.
+    partial : object, optional
+        The result of the work that had finished, available as the attribute `partial`.
+    """
 
     def __init__(self, message: str, partial: Any = None) -> None:
         super().__init__(message)

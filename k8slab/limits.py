@@ -22,7 +22,7 @@ class Limit:
     maximum : int
         The largest count that is accepted.
     unit : str
-        What is counted, in the plural.
+        The plural noun of the counted items.
     """
 
     maximum: int

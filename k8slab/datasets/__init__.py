@@ -1,4 +1,4 @@
-"""Where clusters and workloads come from: drawn, read from frames and files, dumped by kubectl, or embedded."""
+"""Clusters and workloads: synthetic, embedded, or read from frames, files and kubectl output."""
 
 from k8slab._lazy import lazy_getattr
 from k8slab.datasets.cluster import Cluster

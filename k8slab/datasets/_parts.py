@@ -1,4 +1,4 @@
-"""What Cluster and Workload share: read-only arrays, hashes of content, a table for the notebook."""
+"""Helpers shared by Cluster and Workload: read-only arrays, content hashes and HTML tables."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ S = TypeVar("S", bound=np.generic)
 
 
 def read_only(array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
-    """The array as contiguous `dtype` that nobody can write: itself if it is that already, else a copy."""
+    """Return a contiguous read-only array of `dtype`, copying only if necessary."""
     out = np.ascontiguousarray(array, dtype=dtype)
     if out.flags.writeable:
         out = out.copy() if out is array or out.base is not None else out
@@ -29,7 +29,7 @@ def read_only(array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
 
 
 def sealed(array: npt.NDArray[S]) -> npt.NDArray[S]:
-    """An array of our own, made read-only in place: saves the copy that `read_only` would take."""
+    """Make a newly created array read-only in place, which avoids the copy in `read_only`."""
     array.flags.writeable = False
     return array
 
@@ -39,14 +39,14 @@ def read_only_codes(column: Codes[T]) -> Codes[T]:
 
 
 def widened(amounts: npt.NDArray[np.int64], ours: ResourceSchema, wider: ResourceSchema) -> npt.NDArray[np.int64]:
-    """int64[R, N] in the rows of a schema that has ours and more; 0 of what is new."""
+    """Expand int64[R, N] amounts to a wider schema, with 0 for the new resources."""
     out = np.zeros((len(wider), amounts.shape[1]), dtype=np.int64)
     out[ours.rows_in(wider)] = amounts
     return sealed(out)
 
 
 def told_apart(names: Names) -> Names:
-    """The same names, but that a repeated one is numbered: "pod-3", "pod-3/2", ... by the next number that is free."""
+    """Make names unique by adding the next unused number to repeats: "pod-3", "pod-3/2", ..."""
     if names.repeated() is None:
         return names
     taken = set(names)
@@ -64,9 +64,10 @@ def told_apart(names: Names) -> Names:
 
 
 def request_classes(requests: npt.NDArray[np.int64]) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
-    """Which pods ask the same: (class of each pod int64[P], a pod of each class int64[C]), classes in sorted order.
+    """Group pods by equal requests, with the classes in sorted order.
 
-    One sort a resource: a million pods take 0.2 s, where np.unique(axis=0) takes 2.
+    Returns each pod's class, int64[P], and one pod of each class, int64[C]. One sort per resource takes 0.2 s for a
+    million pods, compared with 2 s for np.unique(axis=0).
     """
     classes = np.zeros(len(requests), dtype=np.int64)
     for column in requests.T:
@@ -77,7 +78,7 @@ def request_classes(requests: npt.NDArray[np.int64]) -> tuple[npt.NDArray[np.int
 
 
 def content_hash(parts: Mapping[str, Iterable[bytes]]) -> str:
-    """sha256 over named parts, each with its length, so that no two contents run together."""
+    """Return the SHA-256 of named parts. Each chunk is length-prefixed, so that boundaries are unambiguous."""
     total = hashlib.sha256()
     for name, chunks in parts.items():
         part = hashlib.sha256()
@@ -89,13 +90,13 @@ def content_hash(parts: Mapping[str, Iterable[bytes]]) -> str:
 
 
 def array_bytes(array: npt.NDArray[Any]) -> Iterable[bytes]:
-    """An array's shape and little-endian values, to hash."""
+    """Yield an array's shape and little-endian values for hashing."""
     yield repr(array.shape).encode()
     yield np.ascontiguousarray(array, dtype=array.dtype.newbyteorder("<")).tobytes()
 
 
 def as_texts(column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
-    """The column with its values written out; rows of value "" have none."""
+    """Format the values of a column as strings. An empty string becomes a missing value."""
     index: dict[str, int] = {}
     texts = [text(value) for value in column.values]
     number = [index.setdefault(written, len(index)) if written else -1 for written in texts]
@@ -103,7 +104,7 @@ def as_texts(column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
 
 
 def codes_bytes(column: Codes[str]) -> Iterable[bytes]:
-    """A column's values by row, to hash: the same however its codes are numbered."""
+    """Yield a column's values for hashing, independent of how its codes are numbered."""
     first = np.full(len(column.values), len(column), dtype=np.int64)
     rows = np.flatnonzero(column.codes >= 0)[::-1]
     first[column.codes[rows]] = rows  # the last write wins: the row of first appearance
@@ -115,7 +116,7 @@ def codes_bytes(column: Codes[str]) -> Iterable[bytes]:
 
 
 def labels_bytes(labels: Mapping[str, Codes[str]]) -> Iterable[bytes]:
-    """All labels by key, to hash; a key that no row has doesn't count."""
+    """Yield all labels for hashing, sorted by key. Keys that no row has are skipped."""
     # Stored experiment manifests hold hashes that were computed without the scheduler name.
     for key in sorted(labels.keys() - {SCHEDULER_NAME}):
         if (labels[key].codes >= 0).any():
@@ -124,12 +125,12 @@ def labels_bytes(labels: Mapping[str, Codes[str]]) -> Iterable[bytes]:
 
 
 def totals(schema: ResourceSchema, amounts: npt.NDArray[np.int64]) -> list[tuple[str, str]]:
-    """(resource, amount for people) of int64[R] totals."""
+    """Return (resource, formatted amount) pairs for int64[R] totals."""
     return [(name, format_amount(name, int(total))) for name, total in zip(schema.names, amounts, strict=True)]
 
 
 def shape_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
-    """One node's or pod's amounts in a line, 0 left out: "16 cores, 64 GiB"."""
+    """Format the nonzero amounts of a node or pod, as in "16 cores, 64 GiB"."""
     parts = [
         format_amount(name, int(value)) + ("" if name in ("cpu", "memory") else f" {name}")
         for name, value in zip(schema.names, amounts, strict=True)
@@ -139,7 +140,7 @@ def shape_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
 
 
 def html_table(title: str, rows: Iterable[tuple[str, str]], note: str) -> str:
-    """A small two-column table for a notebook's output, its style inline."""
+    """Render a two-column HTML table with inline styles for notebooks."""
     cells = "".join(
         f'<tr><th style="text-align:left;padding:2px 12px 2px 0;font-weight:600;white-space:nowrap">{html.escape(head)}'
         f'</th><td style="text-align:left;padding:2px 0">{html.escape(value)}</td></tr>'

@@ -1,4 +1,4 @@
-"""A cluster: nodes, what they allow, and what already runs there."""
+"""`Cluster`: nodes, their allocatable resources, and the pods that already run on them."""
 
 from __future__ import annotations
 
@@ -41,25 +41,52 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Cluster:
-    """Nodes and what already runs on them. Immutable: a run works on a `new_state()`.
+    """An immutable set of nodes, with the pods that already run on them.
 
-    schema      : the resources, by row of `allocatable`
-    names       : unique node names
-    allocatable : int64[R, N]  what pods may use, in milli-CPU, bytes, counts
-    states      : int8[N]      code into domain.models.NODE_STATES: ready, not_ready, unknown, cordoned
-    taints      : Codes[Taints], () for none
-    labels      : key -> Codes[str], code -1 where a node lacks the key; the zone is the label ZONE. Without
-                  kubernetes.io/hostname a node's host is called as the node
-    foreign     : int64[R, N]  usage that no known pod explains
-    bound       : the pods that already run here, or None
-    bound_node  : int64[B]     the node row of each of them
-    images      : Codes[Images], -1 where a node has none
-    nominated   : pods that wait for a node they were promised, or None
-    nominated_node : int64[W]  the node row of each of them
-    objects     : namespaces, services, controllers and disruption budgets
-    source      : where it comes from, in a sentence
-    arrays      : name -> [N]  a user's own numbers about the nodes, for plug-ins
-    notices     : what was skipped or is not modeled in the input; not part of the content hash
+    Create one with `load`, `from_frame`, `from_kubernetes`, `synthetic` or `of`. Runs never modify it; they work on a
+    `new_state()`. In array shapes, N is the number of nodes and R of resources.
+
+    Attributes
+    ----------
+    schema : ResourceSchema
+        The resources, one per row of `allocatable`.
+    names : Names
+        The unique node names.
+    allocatable : int64[R, N]
+        The resources available to pods, in milli-CPU, bytes or counts.
+    states : int8[N]
+        0 for ready, 1 for not ready, 2 for unknown and 3 for cordoned.
+    taints : Codes[Taints]
+        The taints of each node; () for none.
+    labels : mapping of str to Codes[str]
+        One column per label key, with code -1 for nodes that lack it. The zone is the label `k8slab.datasets.ZONE`.
+        Without a kubernetes.io/hostname column, the hostname is the node name.
+    foreign : int64[R, N]
+        Usage that is not attributed to a known pod.
+    bound : Workload or None
+        The pods that already run on the nodes.
+    bound_node : int64[B]
+        The node row of each of the B bound pods.
+    images : Codes[Images]
+        The container images on each node; code -1 for none.
+    nominated : Workload or None
+        The pending pods that have a nominated node.
+    nominated_node : int64[W]
+        The node row of each of the W nominated pods.
+    objects : ApiObjects, optional
+        Namespaces, services, controllers and disruption budgets; none by default.
+    source : str, default ""
+        A description of where the data came from.
+    arrays : mapping of str to ndarray of shape (N,), optional
+        Custom per-node values for plugins; see `with_arrays`.
+    notices : tuple of Notice, default ()
+        The parts of the input that were skipped or are not modeled. Not included in the content hash.
+
+    Examples
+    --------
+    >>> cluster = Cluster.from_frame({"node": ["a", "b"], "cpu": [16, 8], "memory": ["64Gi", "32Gi"]})
+    >>> len(cluster), cluster.allocatable[0].tolist()
+    (2, [16000, 8000])
     """
 
     schema: ResourceSchema
@@ -120,10 +147,48 @@ class Cluster:
         source: str = "",
         notices: Iterable[Notice] = (),
     ) -> Cluster:
-        """A cluster from arrays, the rest by default: ready nodes without taints, labels, usage or pods.
+        """Build a cluster from arrays.
 
-        allocatable : int64[R, N]
+        Parameters
+        ----------
+        names : iterable of str
+            The unique names of the N nodes.
+        allocatable : array-like of int, shape (R, N)
+            The resources available to pods, in the order and units of `schema`.
+        schema : ResourceSchema, optional
+            The resources; by default cpu (milli-CPU), memory (bytes) and pods.
+        states : array-like of int, shape (N,), optional
+            The state code of each node; see `Cluster`. By default all are ready.
+        taints : Codes[Taints], optional
+            The taints of each node; none by default.
+        labels : mapping of str to Codes[str], optional
+            One column per label key; none by default.
+        foreign : array-like of int, shape (R, N), optional
+            Usage that is not attributed to a pod; 0 by default.
+        bound : Workload, optional
+            The pods that already run on the nodes, with the same schema.
+        bound_node : array-like of int, default ()
+            The node row of each bound pod.
+        images : Codes[Images], optional
+            The container images on each node; none by default.
+        nominated : Workload, optional
+            The pending pods that have a nominated node.
+        nominated_node : array-like of int, default ()
+            The node row of each nominated pod.
+        objects : ApiObjects, optional
+            Namespaces, services, controllers and disruption budgets; none by default.
+        source : str, default ""
+            A description of where the data came from.
+        notices : iterable of Notice, default ()
+            Notices about the input.
 
+        Returns
+        -------
+        Cluster
+            The new cluster.
+
+        Examples
+        --------
         >>> Cluster.of(["a", "b"], [[4000, 8000], [2**34, 2**35], [110, 110]])
         Cluster(2 nodes, 12 cores, 48 GiB)
         """
@@ -150,10 +215,31 @@ class Cluster:
 
     @classmethod
     def synthetic(cls, nodes: int, zones: int = 3, seed: int = 0) -> Cluster:
-        """Nodes of three shapes (16 cores/128 GiB, 32/128, 64/256), a third each, shuffled, over zones in turn.
+        """Generate a cluster with equal shares of three node shapes, in shuffled order.
 
-        Same arguments, same cluster.
+        The shapes are 16 cores with 128 GiB, 32 cores with 128 GiB, and 64 cores with 256 GiB.
 
+        Parameters
+        ----------
+        nodes : int
+            The number of nodes.
+        zones : int, default 3
+            The number of zones, to which nodes are assigned round-robin.
+        seed : int, default 0
+            The seed of the shuffle. The same arguments give the same cluster.
+
+        Returns
+        -------
+        Cluster
+            Ready nodes without pods.
+
+        Raises
+        ------
+        InputError
+            If an argument is not an integer in its valid range.
+
+        Examples
+        --------
         >>> Cluster.synthetic(100, zones=2)
         Cluster(100 nodes in 2 zones, 3,712 cores, 16.6 TiB)
         """
@@ -163,17 +249,45 @@ class Cluster:
 
     @classmethod
     def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Cluster:
-        """A cluster from a DataFrame (or dict of columns), one row a node.
+        """Build a cluster from a table with one row per node.
 
-        Needs `node`, `cpu_milli` (or `cpu`: quantities such as 16 or "15500m") and `memory_bytes`
-        (or `memory`: "64Gi"): what pods may use. May have `pods` (else 110), `gpu_milli` (or `gpu`: 8),
-        `ephemeral_storage_bytes`, extended resources ("nvidia.com/gpu"), `zone`, `state`, `taints`
-        ("key=value:NoSchedule,other:NoExecute"), `images` as `to_frame` writes them, `label:KEY`,
-        `foreign:RESOURCE_COLUMN` and `array:NAME` columns; a UserWarning names columns that mean
-        nothing here. Raises InputError with column, row and node for a missing column or amount,
-        one that is negative, not whole or 2^53 and more, a name that stands twice, and a frame
-        without rows.
+        Parameters
+        ----------
+        frame : DataFrame or mapping of columns
+            The nodes, with their allocatable resources. The required columns are:
 
+            - `node`: a unique name.
+            - `cpu_milli`, or `cpu` with quantities such as 16 or "15500m".
+            - `memory_bytes`, or `memory` with quantities such as "64Gi".
+
+            The optional columns are:
+
+            - `pods`: the pod limit, 110 by default.
+            - `gpu_milli` or `gpu`, `ephemeral_storage_bytes`, and extended resources such as "nvidia.com/gpu".
+            - `zone`, `state`, and `images` as written by `to_frame`.
+            - `taints`, such as "key=value:NoSchedule,other:NoExecute".
+            - `label:KEY`, `foreign:RESOURCE_COLUMN` (usage not attributed to a pod) and `array:NAME`.
+        source : str, default "a frame"
+            A description of the data, for error messages and manifests.
+
+        Returns
+        -------
+        Cluster
+            The nodes in row order.
+
+        Raises
+        ------
+        InputError
+            If the table is empty, a required column or amount is missing, a name is repeated, or an amount is negative,
+            fractional or at least 2**53. The message names the column, row and node.
+
+        Warns
+        -----
+        InputWarning
+            For columns that are not recognized.
+
+        Examples
+        --------
         >>> Cluster.from_frame({"node": ["a", "b"], "cpu": [16, "7500m"], "memory": ["64Gi", "30Gi"]})
         Cluster(2 nodes, 23.5 cores, 94 GiB)
         """
@@ -191,6 +305,11 @@ class Cluster:
         path : str, path or open file
             The table, which may be compressed with gzip. "-" is standard input.
             The files that `save` wrote next to it are read too.
+
+        Returns
+        -------
+        Cluster
+            The nodes, with any saved pods and API objects.
 
         Raises
         ------
@@ -210,6 +329,11 @@ class Cluster:
         ----------
         source : path, open file, parsed objects, or a list of these
             JSON or YAML, which may be compressed with gzip. A path can name a folder; "-" is standard input.
+
+        Returns
+        -------
+        Cluster
+            The nodes, with their pods and the other supported objects.
 
         Raises
         ------
@@ -265,15 +389,27 @@ class Cluster:
 
     @property
     def zones(self) -> tuple[str, ...]:
-        """The zones that nodes are in, by first appearance."""
+        """The zones of the nodes, in order of first appearance."""
         return self.labels[ZONE].values if ZONE in self.labels else ()
 
     def totals(self) -> Ints:
-        """int64[R]: what all nodes allow together."""
+        """Return the total allocatable resources.
+
+        Returns
+        -------
+        int64[R]
+            The sum over all nodes, in the order and units of `schema`.
+        """
         return np.asarray(self.allocatable.sum(axis=1), dtype=np.int64)
 
     def requested(self) -> Ints:
-        """int64[R, N]: what is taken from the start: bound pods and foreign usage."""
+        """Return the resources that are in use before any run.
+
+        Returns
+        -------
+        int64[R, N]
+            The requests of the bound pods, plus usage that is not attributed to a pod.
+        """
         taken = self.foreign.copy()
         if self.bound is not None:
             for r in range(len(self.schema)):
@@ -281,20 +417,42 @@ class Cluster:
         return taken
 
     def with_arrays(self, **arrays: npt.ArrayLike) -> Cluster:
-        """The same cluster with numbers (or bools) of yours, one a node, which plug-ins can ask for by name.
+        """Attach custom per-node values, which plugins can read by name.
 
-        Raises InputError on another length or kind.
+        Parameters
+        ----------
+        **arrays : array-like of shape (N,)
+            Numbers or booleans, one per node.
 
+        Returns
+        -------
+        Cluster
+            A copy with the arrays added.
+
+        Raises
+        ------
+        InputError
+            If an array has the wrong shape or dtype.
+
+        Examples
+        --------
         >>> sorted(Cluster.synthetic(3).with_arrays(watts=[200.0, 180.0, 310.0]).arrays)
         ['watts']
         """
         return replace(self, arrays={**self.arrays, **{name: np.asarray(array) for name, array in arrays.items()}})
 
     def with_host_names(self) -> Cluster:
-        """The same nodes labelled with their names, as kubelets do, unless it is known what their hosts are called.
+        """Set each node's kubernetes.io/hostname label to its name, as the kubelet does.
 
-        Pods that keep apart by host, or are spread over hosts, go by this label.
+        Per-host anti-affinity and spread constraints use this label.
 
+        Returns
+        -------
+        Cluster
+            A copy with the label, or this cluster if it already has the label.
+
+        Examples
+        --------
         >>> list(Cluster.synthetic(3).with_host_names().labels["kubernetes.io/hostname"].values)
         ['node-0', 'node-1', 'node-2']
         """
@@ -304,13 +462,30 @@ class Cluster:
         return replace(self, labels={**self.labels, HOSTNAME: hosts})
 
     def without_pods(self) -> Cluster:
-        """The same nodes before any pod came: nothing bound or promised, no foreign usage."""
+        """Return the same nodes, empty.
+
+        Returns
+        -------
+        Cluster
+            A copy without bound pods, nominated pods or unattributed usage.
+        """
         none = np.zeros(0, dtype=np.int64)
         bare = replace(self, bound=None, bound_node=none, nominated=None, nominated_node=none)
         return replace(bare, foreign=np.zeros_like(self.foreign))
 
     def with_schema(self, schema: ResourceSchema) -> Cluster:
-        """The same nodes in a schema that has these resources and maybe more, of which they have 0."""
+        """Extend the cluster to more resources.
+
+        Parameters
+        ----------
+        schema : ResourceSchema
+            The resources to include. Any other resources of the cluster follow them.
+
+        Returns
+        -------
+        Cluster
+            The same nodes, with 0 of each new resource.
+        """
         if schema == self.schema:
             return self
         wider = schema.union(self.schema)
@@ -324,10 +499,24 @@ class Cluster:
         )
 
     def new_state(self, schema: ResourceSchema | None = None, *, clock: ClockPort | None = None) -> ClusterState:
-        """A fresh ClusterState of these nodes, the bound pods bound and the nominated ones waiting, to run on.
+        """Create a mutable state of this cluster for a run.
 
-        schema : resources that the run counts beside the cluster's own, such as a workload's
-        clock  : what ran before began before its now, be it 0 or the time of day
+        Parameters
+        ----------
+        schema : ResourceSchema, optional
+            Additional resources to track, such as those of a workload.
+        clock : ClockPort, optional
+            The clock of the state. If necessary, the start times of bound pods are shifted to before its current time.
+
+        Returns
+        -------
+        ClusterState
+            A new state in which bound pods are bound and nominated pods are pending.
+
+        Raises
+        ------
+        InputError
+            If a bound pod's gpu-index label names a device that its node does not have.
         """
         from k8slab.state.cluster_state import ClusterState
 
@@ -355,9 +544,9 @@ class Cluster:
         return state
 
     def _said_devices(self, pods: Workload, capacity: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
-        """bool[B] which bound pods have a label that says which devices they have, and int[., D] what of each.
+        """Return which bound pods have a gpu-index label, bool[B], and their units per device, int64[n, D].
 
-        capacity : int64[N, D]. Raises InputError for a device that the node hasn't.
+        `capacity` is int64[N, D]. Raises InputError if a label names a device that the node does not have.
         """
         index = pods.labels.get(INDEX_LABEL) or Codes.none(len(pods))
         wants = asked_units(pods.schema.names, pods.requests)
@@ -369,17 +558,21 @@ class Cluster:
             there = int((capacity[node] > 0).sum())
             if max(numbers) >= there:
                 raise InputError(
-                    f"pod {pods.names[row]!r}: label {INDEX_LABEL!r} is {text!r}; wanted devices of node "
-                    f"{self.names[node]!r} joined by -, which has {there:,}, from 0"
+                    f"pod {pods.names[row]!r}: label {INDEX_LABEL!r} is {text!r}; expected device indices from 0, "
+                    f"separated by '-'. The device count of node {self.names[node]!r} is {there:,}"
                 )
             held[numbers] = int(wants[row]) // len(numbers)
         return said, devices
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a node: node, zone, cpu_milli, memory_bytes, pods, other resources, state, taints, images
-        where there are any, label:KEY, then foreign:COLUMN where there is any and array:NAME.
+        """Return the nodes as a table that `from_frame` accepts.
 
-        Amounts are int64; zone, state, taints, images (JSON) and labels categories, missing where there is none.
+        Returns
+        -------
+        DataFrame
+            One row per node, with the columns node, zone, cpu_milli, memory_bytes, pods, other resources, state and
+            taints, and, if present, images (as JSON), label:KEY, foreign:COLUMN and array:NAME. Amounts are int64.
+            Zone, state, taints, images and labels are categorical, with missing values where a node has none.
         """
         return cluster_frame(self)
 
@@ -398,7 +591,13 @@ class Cluster:
         save_cluster(self, path)
 
     def content_hash(self) -> str:
-        """sha256 (hex) of what the cluster is: nodes, their order and all about them, but not `source`."""
+        """Return a hash of the nodes, their order, their pods and the API objects.
+
+        Returns
+        -------
+        str
+            The SHA-256 digest in hexadecimal. It does not cover `source` or `notices`.
+        """
         return self._hash
 
     @cached_property
@@ -424,7 +623,7 @@ class Cluster:
         )
 
     def _rare_parts(self) -> dict[str, Iterable[bytes]]:
-        """What most clusters have nothing of, and then isn't hashed."""
+        """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
         images = _parts.as_texts(self.images, lambda images: repr(images) if images else "")
         if (images.codes >= 0).any():
@@ -437,22 +636,22 @@ class Cluster:
 
 
 def _begun_before(pods: Workload, now_ns: int) -> Workload:
-    """Pods that run already, by a clock for which that may be long before their time: then all began earlier."""
+    """Shift the start times of running pods, if necessary, so that all are before `now_ns`."""
     told = pods.started_ns != NOT_STARTED
     early_ns = int(pods.started_ns[told].max()) + 1 - now_ns if told.any() else 0
-    # Shifted together, as who began last goes first for another.
+    # Shift all pods equally, because preemption prefers the victims that started last.
     return pods if early_ns <= 0 else replace(pods, started_ns=np.where(told, pods.started_ns - early_ns, NOT_STARTED))
 
 
 def _user_array(name: str, values: npt.ArrayLike, nodes: int) -> npt.NDArray[Any]:
-    """A user's array, checked, as bool, int64 or float64, read-only."""
+    """Validate a custom array, and return it as read-only bool, int64 or float64."""
     array = np.asarray(values)
     if array.shape != (nodes,):
-        raise InputError(f"array {name!r} has shape {array.shape}; wanted one value for each of {nodes:,} nodes")
+        raise InputError(f"array {name!r} has shape {array.shape}; expected one value for each of {nodes:,} nodes")
     if array.dtype == np.bool_:
         return _parts.read_only(array, np.bool_)
     if array.dtype.kind in "iu":
         return _parts.read_only(array, np.int64)
     if array.dtype.kind == "f":
         return _parts.read_only(array, np.float64)
-    raise InputError(f"array {name!r} holds {array.dtype}; wanted numbers or bools (texts go into labels)")
+    raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")

@@ -154,7 +154,7 @@ class _Inputs:
             pipeline.refuse_without_nodes(self.dump)
         self._nodes = join_clusters(node_tables)
         if workload is None and not self.dump.origin:
-            raise InputError(f"the cluster ({self._nodes.source}) has no pods in it: give --workload too")
+            raise InputError(f"the cluster ({self._nodes.source}) has no pods; give --workload too")
         for is_table, source in map(classify, workload_sources.values()):
             if is_table:
                 self._pod_tables.append(Workload.load(source))

@@ -82,7 +82,7 @@ def join_assigned(parts: Iterable[tuple[Workload | None, Ints]]) -> tuple[Worklo
 
 
 def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
-    """Unite two sets of objects. For equal names, the second wins."""
+    """Merge two sets of objects. For equal names, the second wins."""
     return ApiObjects(
         {**first.namespaces, **second.namespaces},
         tuple({(one.namespace, one.name): one for one in first.services + second.services}.values()),

@@ -1,4 +1,4 @@
-"""Frozen dataclasses as JSON text and back, for the cells and files of what has many parts."""
+"""Serialize frozen dataclasses to and from JSON, for structured table cells and files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def to_json(value: object) -> str:
-    """One line; fields that have their default are left out.
+    """Serialize a value to one line of JSON, omitting fields that have their default value.
 
     >>> from k8slab.domain.pod_spec import HostPort, PodSpec
     >>> to_json(PodSpec(ports=(HostPort(80),)))
@@ -25,7 +25,7 @@ def to_json(value: object) -> str:
 
 
 def from_json(kind: Any, text: str) -> Any:
-    """The value of a type that `to_json` wrote: a dataclass, or a tuple or mapping of some. ValueError if it is none.
+    """Parse the output of `to_json` as a dataclass, or a tuple or mapping of them. Raises ValueError on a mismatch.
 
     >>> from k8slab.domain.pod_spec import PodSpec
     >>> from_json(PodSpec, '{"gates":["quota"]}').gates
@@ -49,7 +49,7 @@ def _plain(value: object) -> Any:
 
 
 def _value(kind: Any, found: Any) -> Any:
-    """What was found as this type, which says how to read it and what is wrong with it."""
+    """Validate a parsed JSON value against a type annotation, and convert it."""
     origin, parts = get_origin(kind), get_args(kind)
     if origin is UnionType:
         return _value(next((part for part in parts if type(found) is part), parts[0]), found)
@@ -66,7 +66,7 @@ def _tuple(parts: tuple[Any, ...], found: Any) -> tuple[Any, ...]:
     items = _checked(list, found)
     kinds = [parts[0]] * len(items) if parts[-1] is Ellipsis else parts
     if len(kinds) != len(items):
-        raise ValueError(f"{len(items)} values; wanted {len(kinds)}")
+        raise ValueError(f"{len(items)} values; expected {len(kinds)}")
     return tuple(_value(kind, item) for kind, item in zip(kinds, items, strict=True))
 
 
@@ -75,13 +75,13 @@ def _dataclass(kind: Any, found: Any) -> Any:
     unknown = set(content) - {field.name for field in _fields(kind)}
     missing = {field.name for field in _fields(kind) if _default(field) is MISSING} - set(content)
     if unknown or missing:
-        raise ValueError(f"{kind.__name__} with unknown {sorted(unknown)} and without {sorted(missing)}")
+        raise ValueError(f"{kind.__name__} has unknown fields {sorted(unknown)} and missing fields {sorted(missing)}")
     return kind(**{name: _value(hints[name], item) for name, item in content.items()})
 
 
 def _checked(kind: type[T], found: Any) -> T:
-    if type(found) is not kind:  # a bool is no int here
-        raise ValueError(f"found a value of type {type(found).__name__}; wanted {kind.__name__}")
+    if type(found) is not kind:  # rejects a bool in place of an int
+        raise ValueError(f"found a value of type {type(found).__name__}; expected {kind.__name__}")
     return found
 
 

@@ -1,4 +1,4 @@
-"""openb: a production GPU cluster's nodes and pods, as embedded frequency tables or from the published CSVs."""
+"""The openb trace of a production GPU cluster, from embedded frequency tables or the published CSV files."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ from k8slab.errors import InputError, UnknownName
 ARRIVAL_SEED: Final = 2023
 
 OPENB_CARD: Final = """\
-openb, of Alibaba's cluster-trace-gpu-v2023: a production cluster that runs machine learning jobs,
-1,213 GPU nodes with 6,212 GPUs of seven models, and the 8,152 pods of its default list, which ask
-98 % of the GPUs, 80 % of the cores and 60 % of the memory if all are there at once.
+openb, from Alibaba's cluster-trace-gpu-v2023: a production cluster that runs machine learning jobs.
+It has 1,213 GPU nodes with 6,212 GPUs of seven models. The 8,152 pods of the default list together
+request 98 % of the GPUs, 80 % of the cores and 60 % of the memory.
 
-Embedded here  frequency tables only: 15 node shapes and 151 pod shapes (cores, memory, GPUs) with
+Embedded data  frequency tables only: 15 node shapes and 151 pod shapes (cores, memory, GPUs) with
                their counts. Node and arrival order are a fixed shuffle, not the trace's. Times,
-               QoS and names are not in it; openb(path=DIR) reads the published CSVs instead.
-Counted        GPUs as one scalar resource "gpu" in milli-GPU a node (8 GPUs are 8000). A pod that
-               shares a GPU asks less than 1000. A share must fit on one GPU.
+               QoS and names are omitted; openb(path=DIR) reads the published CSVs instead.
+GPU units      one scalar resource "gpu", in milli-GPU per node (8 GPUs are 8000). A pod that
+               shares a GPU requests less than 1000. A share must fit on one GPU.
 Source         github.com/alibaba/clusterdata, folder cluster-trace-gpu-v2023. The simulator
                repository github.com/hkust-adsl/kubernetes-scheduler-simulator holds the same CSVs.
-Terms          the trace may be used for research or study; its repository has no licence file. The
+Terms          the trace may be used for research or study; its repository has no license file. The
                simulator repository is Apache-2.0. The tables here are counts taken from the trace.
 Please cite    Weng, Yang, Yu, Wang, Tang, Yang, Zhang: Beware of Fragmentation: Scheduling
                GPU-Sharing Workloads with Fragmentation Gradient Descent. USENIX ATC 2023.
@@ -48,16 +48,34 @@ Please cite    Weng, Yang, Yu, Wang, Tang, Yang, Zhang: Beware of Fragmentation:
 def openb(
     path: str | PathLike[str] | None = None, pods: str = "default", nodes: str = "gpu"
 ) -> tuple[Cluster, Workload]:
-    """A production GPU cluster and its pods, (Cluster, Workload); see OPENB_CARD for source and terms.
+    """Load the nodes and pods of Alibaba's openb GPU trace. `OPENB_CARD` gives its source and terms of use.
 
-    path  : the folder of the published CSVs, for the trace itself; else the embedded shapes
-    pods  : the list, as in openb_pod_list_default.csv: "default", "gpuspec33", "multigpu20", ...; or a .csv file
-    nodes : "gpu", "all" (with the nodes that have no GPU), or a .csv file
+    The resources are cpu, memory, pods and gpu (in milli-GPU). Nodes have the label "gpu-model". Pods read from CSV
+    files have the labels "gpu-spec" (the accepted models) and "qos".
 
-    Resources are cpu, memory, pods and gpu (milli). Nodes have the label "gpu-model"; pods read
-    from CSVs have the labels "gpu-spec" (the models that they accept) and "qos".
-    Raises InputError with file, line and column for what can't be read.
+    Parameters
+    ----------
+    path : str or path, optional
+        The folder of the published CSV files. By default the embedded node and pod shapes are used.
+    pods : str, default "default"
+        The pod list, as named in openb_pod_list_NAME.csv ("default", "gpuspec33", "multigpu20", ...), or a .csv file.
+    nodes : str, default "gpu"
+        "gpu", "all" (which includes nodes without GPUs), or a .csv file.
 
+    Returns
+    -------
+    cluster : Cluster
+        The nodes.
+    workload : Workload
+        The pods.
+
+    Raises
+    ------
+    InputError
+        If a list is not available or a file is invalid. The message names the file, line and column.
+
+    Examples
+    --------
     >>> cluster, workload = openb()
     >>> cluster
     Cluster(1,213 nodes, 107,018 cores, 480.5 TiB, 6,212 gpu)
@@ -67,7 +85,7 @@ def openb(
     if path is None and not pods.endswith(".csv") and not nodes.endswith(".csv"):
         if (pods, nodes) != ("default", "gpu"):
             raise InputError(
-                f"openb(pods={pods!r}, nodes={nodes!r}): embedded are pods='default' and nodes='gpu' only; "
+                f"openb(pods={pods!r}, nodes={nodes!r}): only pods='default' and nodes='gpu' are embedded; "
                 "pass path=FOLDER of the published CSVs for the rest"
             )
         return _embedded_cluster(), _embedded_workload()
@@ -94,7 +112,7 @@ def _embedded_workload() -> Workload:
 
 
 def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cluster:
-    """numbers : int64[N, 3] milli-CPU, MiB, GPUs"""
+    """Build the cluster from int64[N, 3]: milli-CPU, MiB and GPU count."""
     cpu, mib, gpus = numbers.T
     allocatable = np.stack([cpu, mib * 2**20, np.full(len(names), PODS_PER_NODE), gpus * 1000])
     return Cluster.of(
@@ -107,7 +125,7 @@ def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cl
 
 
 def _workload(names: Names, numbers: Ints, source: str) -> Workload:
-    """numbers : int64[P, 4] milli-CPU, MiB, GPUs, milli of each GPU"""
+    """Build the workload from int64[P, 4]: milli-CPU, MiB, GPU count and milli-GPU per GPU."""
     cpu, mib, gpus, milli = numbers.T
     requests = np.stack([cpu, mib * 2**20, np.ones(len(names), dtype=np.int64), gpus * milli], axis=1)
     return Workload.of(
@@ -125,7 +143,7 @@ def _numbers(table: list[dict[str, str]], *columns: str) -> Ints:
 
 
 def _shuffled(table: list[dict[str, str]]) -> Ints:
-    """int64[rows]: each shape as often as its count says, in an order that is always the same."""
+    """Repeat each shape index by its count, and shuffle with a fixed seed."""
     shape = np.repeat(np.arange(len(table)), _numbers(table, "count")[:, 0])
     rng = np.random.default_rng(ARRIVAL_SEED)
     rng.shuffle(shape)
@@ -151,7 +169,7 @@ def _read_nodes(file: Path) -> Cluster:
     reader = FrameReader(read_table(file, OPENB_NODES, "an openb node list"))
     for heading, column in (("gpu", GPU), ("model", LABEL + GPU_MODEL)):
         if column not in reader:
-            raise InputError(f"{file.name}: no column {heading!r}; wanted sn, cpu_milli, memory_mib, gpu and model")
+            raise InputError(f"{file.name}: no column {heading!r}; expected sn, cpu_milli, memory_mib, gpu and model")
     return replace(read_cluster(Cluster, reader), source=f"openb, {file.name}\n{OPENB_CARD}")
 
 

@@ -1,7 +1,7 @@
-"""The Standard Workload Format: logs of parallel machines, as pods with the times of the log.
+"""Read job logs of parallel machines in the Standard Workload Format.
 
-The format: cs.huji.ac.il/labs/parallel/workload/swf.html. A line a job of 18 numbers, -1 for
-what isn't known; lines that begin with ";" are the header.
+See cs.huji.ac.il/labs/parallel/workload/swf.html. Each line describes one job with 18 numbers, where -1 means unknown.
+Lines that start with ";" are the header.
 """
 
 from __future__ import annotations
@@ -29,25 +29,40 @@ from k8slab.validation import check_integer
 
 FIELDS: Final = 18
 _NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _ASKED_CPUS, _ASKED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
-_PARTS: Final = (2, 3, 4)  # the states of a run between two interruptions: it goes on, was the last, failed
+_PARTS: Final = (2, 3, 4)  # statuses of a partial execution: to be continued, last and completed, last and failed
 
 
 def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: Quantity = "1Gi") -> Workload:
-    """The jobs of a log (.swf, also .gz, or .zip of one) as pods, with arrival_ns and duration_ns.
+    """Read a job log in the Standard Workload Format as a workload with arrival times and durations.
 
-    cores_per_pod   : a job of more processors is split into pods of so many and a rest
-    memory_per_core : for jobs whose memory the log doesn't know
+    A job's pods arrive at its submit time, run for its run time, and request one core per processor. The user becomes
+    the namespace, and the job number the label "job". Jobs that never ran are skipped with a notice.
 
-    A job's pods come when it was submitted and run as long as it ran, of one core a
-    processor; those that never ran are left out with a notice. The user is the namespace, "job" a label.
-    Raises InputError with file and line for what is no such log.
+    Parameters
+    ----------
+    path : str or path
+        An .swf file, which may be compressed with gzip or zip.
+    cores_per_pod : int, default 16
+        A job with more processors is split into pods of this size and one pod for the remainder.
+    memory_per_core : str or number, default "1Gi"
+        The memory request per core, as a Kubernetes quantity, for jobs without memory data.
+
+    Returns
+    -------
+    Workload
+        The pods, with `arrival_ns` and `duration_ns` set.
+
+    Raises
+    ------
+    InputError
+        If the file is not a valid log. The message names the file and the line.
     """
     cores = check_integer(cores_per_pod, "cores_per_pod", 1)
     file = Path(path)
     logged = _without_parts(_read(file))
     jobs = logged[(logged[:, _RUN] > 0) & (_processors(logged) > 0)]
     if not len(jobs):
-        raise InputError(f"{file.name}: no job in it that ran")
+        raise InputError(f"{file.name}: no job has a run time and processors")
     processors = _processors(jobs)
     pods = -(-processors // cores)
     limits.PODS.check(pods.sum(dtype=np.float64), file.name)
@@ -75,7 +90,7 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
 
 
 def _without_parts(lines: Ints) -> Ints:
-    """A line a job: one that was interrupted stands there as a whole, and again with each of its runs."""
+    """Keep one line per job. An interrupted job has a summary line and a line per partial execution."""
     is_part = np.isin(lines[:, _STATUS], _PARTS)
     return lines[~is_part | ~np.isin(lines[:, _NUMBER], lines[~is_part, _NUMBER])]
 
@@ -85,24 +100,24 @@ def _processors(jobs: Ints) -> Ints:
 
 
 def _read(file: Path) -> Ints:
-    """int64[jobs, 18]: what is fractional is cut off."""
+    """Parse the log as int64[jobs, 18], truncating fractions."""
     rows = []
     for number, line in enumerate(_text(file).splitlines(), start=1):
         words = line.split()
         if not words or words[0].startswith(";"):
             continue
         try:
-            # The log's writers put times with decimals where the format has none.
+            # Some logs have fractional times, although the format specifies integers.
             row = [int(float(word)) for word in words]
         except (ValueError, OverflowError):
-            raise InputError(f"{file.name}, line {number}: {line.strip()[:80]!r} isn't all numbers") from None
+            raise InputError(f"{file.name}, line {number}: {line.strip()[:80]!r} has non-numeric fields") from None
         if len(row) != FIELDS:
-            raise InputError(f"{file.name}, line {number}: {len(row)} fields; wanted {FIELDS}")
+            raise InputError(f"{file.name}, line {number}: {len(row)} fields; expected {FIELDS}")
         if max(row) >= 2**63 or min(row) < -(2**63) or max(row[_SUBMIT], row[_RUN]) >= 2**33:
             raise InputError(f"{file.name}, line {number}: a number is too large; times are in seconds")
         rows.append(row)
     if not rows:
-        raise InputError(f"{file.name}: no job in it; wanted lines of {FIELDS} numbers")
+        raise InputError(f"{file.name}: no jobs found; expected lines of {FIELDS} numbers")
     return np.array(rows, dtype=np.int64)
 
 

@@ -1,4 +1,4 @@
-"""Clusters and workloads drawn from a seed, of any size."""
+"""Generate clusters and workloads of any size from a seed."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ MIB: Final = 2**20
 SHAPES: Final = ((16_000, 128 * GIB, 110), (32_000, 128 * GIB, 110), (64_000, 256 * GIB, 250))
 NAMESPACES: Final = 8
 
-# Fill to reach: cpu is the tighter one. Memory stays below it, because shapes differ in memory per
-# core: with both at 80 % some nodes would run out of one while the other is left, and pods with it.
+# Target allocation. Memory is lower than CPU because the node shapes differ in memory per core: with both at 80 %, some
+# nodes would exhaust one resource early and leave pods unschedulable.
 CPU_FILL: Final = 0.80
 MEMORY_FILL: Final = 0.70
-# A request spans a quarter to seven quarters of the mean. At ten pods a node the largest is then
-# 14 % of a mean node, and fits in the 20 % that stay free even if every node is filled evenly.
-# LARGEST_SHARE, of the largest node, keeps that true where there are fewer pods.
+# Requests range from 1/4 to 7/4 of the mean. With ten pods per node, the largest is 14 % of an average node, so it
+# fits in the 20 % that stay free even if all nodes are filled evenly. With fewer pods, the cap of LARGEST_SHARE of
+# the largest node keeps this true.
 SPAN: Final = (0.25, 1.75)
 LARGEST_SHARE: Final = 1 / 7
 
@@ -59,7 +59,7 @@ def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | No
     POD_LIMIT.check(pods, "Workload.synthetic")
     classes, seed = min(check_integer(classes, "classes", 1), pods), check_integer(seed, "seed", 0)
     if cluster is not None and not hasattr(cluster, "new_state"):
-        raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster, or None")
+        raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster, or None")
     rng = np.random.default_rng([seed, 2])
     room, largest = _room(cluster, pods) if cluster else _default_room(pods)
     code = _zipf_classes(pods, classes, rng)
@@ -75,7 +75,7 @@ def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | No
 
 
 def _zipf_classes(pods: int, classes: int, rng: np.random.Generator) -> Ints:
-    """int64[P]: each pod's class. Every class once, the rest with chance 1/rank, all shuffled."""
+    """Return each pod's class, int64[P], shuffled: every class once, then with probability proportional to 1/rank."""
     chance = 1.0 / np.arange(1, classes + 1)
     edges = np.cumsum(chance / chance.sum())
     drawn = np.searchsorted(edges, rng.random(pods - classes), side="right").clip(max=classes - 1)
@@ -85,14 +85,14 @@ def _zipf_classes(pods: int, classes: int, rng: np.random.Generator) -> Ints:
 
 
 def _class_requests(counts: Ints, room: list[float], largest: list[int], rng: np.random.Generator) -> Ints:
-    """int64[C, 3]: distinct cpu, memory and one pod, so that `counts` pods of each class fill the cluster."""
+    """Return distinct requests int64[C, 3] (cpu, memory, pods) that reach the target with `counts` pods per class."""
     pods, classes = int(counts.sum()), len(counts)
     columns, steps = [], []
     for r, units in enumerate((_CPU_STEPS, _MEMORY_STEPS)):
         mean = room[r] / pods
         size = rng.uniform(*SPAN, size=classes)
         size = _below(size * (room[r] / float(counts @ size)), mean, largest[r] * LARGEST_SHARE)
-        # Rounding moves the sum by 2 % at most, and 8 times as many cells as classes let few collide.
+        # Rounding changes the sum by at most 2 %, and 8 grid cells per class keep collisions rare.
         step = _step(units, mean * (SPAN[1] - SPAN[0]) / max(36.0, np.sqrt(8.0 * classes)))
         columns.append(np.maximum(np.rint(size / step).astype(np.int64), 1) * step)
         steps.append(step)
@@ -102,7 +102,7 @@ def _class_requests(counts: Ints, room: list[float], largest: list[int], rng: np
 
 
 def _below(size: npt.NDArray[np.float64], mean: float, limit: float) -> npt.NDArray[np.float64]:
-    """Sizes brought below a limit: drawn together around their mean if that will do, else all made smaller."""
+    """Bring sizes under a limit by shrinking their spread around the mean, or else by scaling them all down."""
     most = float(size.max())
     if most <= limit:
         return size
@@ -117,17 +117,18 @@ def _default_room(pods: int) -> tuple[list[float], list[int]]:
 
 
 def _room(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:
-    """(cpu and memory to ask for in all, the largest node's cpu and memory), over nodes that take plain pods."""
+    """Return the total cpu and memory to request, and the largest free amounts, over ready nodes without hard taints.
+    """
     open_to_all = (cluster.states == 0) & np.array(
         [taints is None or all(t.effect == "PreferNoSchedule" for t in taints) for taints in cluster.taints.to_array()]
     )
     allocatable = cluster.allocatable[:, open_to_all]
     free = np.maximum(allocatable - cluster.requested()[:, open_to_all], 0)
     if not allocatable.size:
-        raise InputError(f"a workload can't be sized for {cluster!r}: no node is ready, uncordoned and untainted")
+        raise InputError(f"cannot size a workload for {cluster!r}: no node is ready, uncordoned and untainted")
     slots = int(free[cluster.schema.index(PODS)].sum())
     if slots < pods:
-        raise InputError(f"{pods:,} pods can't fit {cluster!r}: its nodes allow {slots:,} more pods")
+        raise InputError(f"{pods:,} pods do not fit {cluster!r}: its nodes allow {slots:,} more pods")
     room, largest = [], []
     for resource, fill in ((CPU, CPU_FILL), (MEMORY, MEMORY_FILL)):
         r = cluster.schema.index(resource)
@@ -135,10 +136,10 @@ def _room(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:
         room.append(float(free[r].sum()) - (1.0 - fill) * total)
         largest.append(int(free[r].max()))
         if room[-1] <= 0 or largest[-1] <= 0:
-            raise InputError(f"no pods can be sized for {cluster!r}: its {resource} is {fill:.0%} taken already")
+            raise InputError(f"cannot size pods for {cluster!r}: {fill:.0%} of its {resource} is already in use")
     cores, memory = (free[cluster.schema.index(name)].astype(np.float64) for name in (CPU, MEMORY))
-    # Where some nodes have little memory per core, pods alike in shape would leave their cores unused:
-    # ask for less memory, until 99 % of the cores can be reached.
+    # On nodes with little memory per core, pods of the average shape would strand cores. Reduce the memory demand until
+    # 99 % of the cores are usable.
     while np.minimum(cores, memory * (room[0] / room[1])).sum() < 0.99 * np.where(memory > 0, cores, 0.0).sum():
         room[1] *= 0.95
     return room, largest
@@ -149,12 +150,12 @@ _MEMORY_STEPS: Final = tuple(2**power for power in range(10, 27))  # 1 KiB .. 64
 
 
 def _step(steps: tuple[int, ...], coarsest: float) -> int:
-    """The largest step that is no coarser than wanted, or the finest."""
+    """Return the largest step that does not exceed `coarsest`, or else the smallest step."""
     return max((step for step in steps if step <= coarsest), default=steps[0])
 
 
 def _make_distinct(requests: Ints, memory_step: int, rng: np.random.Generator) -> None:
-    """Moves the memory of classes that ask the same by a step or a few, until none do."""
+    """Add a few memory steps to classes with equal requests until all are distinct."""
     while True:
         _, first = _parts.request_classes(requests)
         if len(first) == len(requests):

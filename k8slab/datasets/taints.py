@@ -1,4 +1,4 @@
-"""All taints of a node, or tolerations of a pod, as one cell of a frame."""
+"""Parse and format the taints of a node, or the tolerations of a pod, as one table cell."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ _SECONDS: Final = r"(?<=:NoExecute)@[0-9]+$"
 
 
 def taints_text(taints: Taints) -> str:
-    """Taints as kubectl writes them, joined by commas; "" for none."""
+    """Format taints in kubectl syntax, separated by commas."""
     return ",".join(map(taint_text, taints))
 
 
 def tolerations_text(tolerations: Tolerations) -> str:
-    """Tolerations in the manner of taints: without "=" any value is tolerated, "*" is any key."""
+    """Format tolerations like taints. A missing "=" means any value, and "*" means any key."""
     return ",".join(map(toleration_text, tolerations))
 
 
 def parse_taints(text: str) -> Taints:
-    """The taints of a cell; ValueError if one has no key or no effect of Kubernetes'.
+    """Parse a cell of taints. Raises ValueError for a missing key or an unknown effect.
 
     >>> taints_text(parse_taints("dedicated=gpu:NoExecute, old"))
     'dedicated=gpu:NoExecute,old:NoSchedule'
@@ -33,7 +33,7 @@ def parse_taints(text: str) -> Taints:
 
 
 def parse_tolerations(text: str) -> Tolerations:
-    """The tolerations of a cell; ValueError as `parse_taints`.
+    """Parse a cell of tolerations. Raises ValueError for a missing key or an unknown effect.
 
     >>> tolerations_text(parse_tolerations("gpu,team=ml:NoSchedule,*:NoExecute"))
     'gpu,team=ml:NoSchedule,*:NoExecute'
@@ -45,7 +45,7 @@ def _items(text: str, *, timed: bool = False) -> list[str]:
     items = [item for item in map(str.strip, text.split(",")) if item]
     for item in (re.sub(_SECONDS, "", item) for item in items) if timed else items:
         pair, _, effect = item.rpartition(":")
-        # Unlike an entity's text, a cell may be a typing error: an odd effect isn't taken for a part of the key.
+        # Cells may contain typos, so an unknown effect is an error here. Entities treat it as part of the key.
         if (":" in item and (effect not in EFFECTS or ":" in pair)) or item[0] in ":=":
             raise ValueError(item)
     return items

@@ -1,4 +1,4 @@
-"""A small web shop on Kubernetes, made up: of everything that kube-scheduler looks at there is some."""
+"""A small fictional web shop that exercises kube-scheduler's default plugins."""
 
 from __future__ import annotations
 
@@ -21,14 +21,31 @@ _SSD: Final = {"matchExpressions": [{"key": "disktype", "operator": "In", "value
 
 
 def webshop(nodes: int = 60, scale: int = 1, seed: int = 0) -> tuple[Cluster, Workload]:
-    """A cluster of `nodes` in three zones, one of them small, and the pods of a web shop that wait for a place.
+    """Generate a cluster and the pending pods of a web shop with six applications.
 
-    Six applications, made of native Kubernetes objects: services with their default spreading,
-    a StatefulSet that keeps its pods on hosts of their own and evenly over zones, preferences
-    for SSDs and for being near the cache, spot nodes that are disliked by all but reports, images
-    that are on some nodes already, containers without requests. `scale` multiplies the replicas.
-    Same arguments, same objects.
+    The cluster has three zones, one of them smaller. The Kubernetes objects include Services with default spreading, a
+    database with hostname anti-affinity and hard zone spread, preferred affinity for SSD nodes and for the cache, spot
+    nodes whose PreferNoSchedule taint only the report pods tolerate, images that are cached on some nodes, and
+    containers without requests.
 
+    Parameters
+    ----------
+    nodes : int, default 60
+        The number of nodes.
+    scale : int, default 1
+        The multiplier for all replica counts.
+    seed : int, default 0
+        The seed for the nodes and the pod order. The same arguments give the same result.
+
+    Returns
+    -------
+    cluster : Cluster
+        The nodes and Services.
+    workload : Workload
+        The pending pods, in shuffled order.
+
+    Examples
+    --------
     >>> webshop()[1]
     Workload(233 pods, 6 distinct requests, 169 cores, 526.5 GiB)
     """

@@ -1,4 +1,4 @@
-"""A workload: pods in the order they arrive, and what each asks."""
+"""`Workload`: pods in arrival order, with their requests and constraints."""
 
 from __future__ import annotations
 
@@ -37,24 +37,49 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Workload:
-    """Pods in the order they arrive. Immutable: running it never changes it.
+    """An immutable list of pods in arrival order.
 
-    schema      : the resources, by column of `requests`
-    names       : unique pod names
-    requests    : int64[P, R]  what each pod asks, in milli-CPU, bytes, counts; one "pods" each
-    namespaces  : Codes[str]
-    tolerations : Codes[Tolerations], () for none
-    priority    : int32[P]
-    labels      : key -> Codes[str], code -1 where a pod lacks the key
-    specs       : Codes[PodSpec]  what else they say about where they may run; -1 nothing
-    leaving     : int8[P]      code into domain.columns.LEAVING: being deleted, and why
-    started_ns  : int64[P]     when they began to run, since 1970; NOT_STARTED if they haven't
-    source      : where it comes from, in a sentence
-    arrival_ns  : int64[P]     when each arrives, since the beginning; None where that isn't known
-    duration_ns : int64[P]     how long each runs, NEVER for on and on; None where that isn't known
-    notices     : what was skipped or is not modeled in the input; not part of the content hash
-    current_nodes : Codes[str]  for running pods that are placed again, the name of the node that each runs on now;
-                  None for other workloads; not part of the content hash
+    Create one with `load`, `from_frame`, `from_kubernetes`, `synthetic` or `of`. In array shapes, P is the number of
+    pods and R of resources.
+
+    Attributes
+    ----------
+    schema : ResourceSchema
+        The resources, one per column of `requests`.
+    names : Names
+        The unique pod names.
+    requests : int64[P, R]
+        The requests in milli-CPU, bytes or counts. Each pod requests one of the resource "pods".
+    namespaces : Codes[str]
+        The namespace of each pod.
+    tolerations : Codes[Tolerations]
+        The tolerations of each pod; () for none.
+    priority : int32[P]
+        The priority of each pod.
+    labels : mapping of str to Codes[str]
+        One column per label key, with code -1 for pods that lack it.
+    specs : Codes[PodSpec]
+        The other scheduling constraints, such as affinity and spread; code -1 for none.
+    leaving : int8[P]
+        Whether each pod is terminating: 0 for no, 1 after deletion and 2 after preemption.
+    started_ns : int64[P]
+        The start times in nanoseconds since the Unix epoch; the largest int64 if a pod has not started.
+    source : str, default ""
+        A description of where the data came from.
+    arrival_ns : int64[P], optional
+        The arrival times in nanoseconds since the start of the run. None if unknown.
+    duration_ns : int64[P], optional
+        The run times in nanoseconds; the largest int64 if a pod runs indefinitely. None if unknown.
+    notices : tuple of Notice, default ()
+        The parts of the input that were skipped or are not modeled. Not included in the content hash.
+    current_nodes : Codes[str], optional
+        For running pods that are placed again, the current node of each. Not included in the content hash.
+
+    Examples
+    --------
+    >>> workload = Workload.from_frame({"pod": ["web", "db"], "cpu": ["500m", 2], "memory": ["1Gi", "8Gi"]})
+    >>> len(workload), workload.requests[:, 0].tolist()
+    (2, [500, 2000])
     """
 
     schema: ResourceSchema
@@ -88,7 +113,7 @@ class Workload:
         for pod, resource in np.argwhere(self.requests < 0)[:1].tolist():
             raise InputError(
                 f"pod {self.names[pod]!r}: {self.schema.columns[resource]} is {self.requests[pod, resource]:,}; "
-                "wanted 0 or more"
+                "expected 0 or more"
             )
         for name in ("arrival_ns", "duration_ns"):
             self._check_times(name)
@@ -104,9 +129,9 @@ class Workload:
         times = _parts.read_only(given, np.int64)
         object.__setattr__(self, name, times)
         if times.shape != (len(self.names),):
-            raise InputError(f"{name} has shape {times.shape}; wanted one for each of {len(self.names):,} pods")
+            raise InputError(f"{name} has shape {times.shape}; expected one value for each of {len(self.names):,} pods")
         for pod in np.flatnonzero(times < 0)[:1].tolist():
-            raise InputError(f"pod {self.names[pod]!r}: {name} is {times[pod]:,}; wanted 0 or more")
+            raise InputError(f"pod {self.names[pod]!r}: {name} is {times[pod]:,}; expected 0 or more")
 
     @classmethod
     def of(
@@ -128,8 +153,53 @@ class Workload:
         notices: Iterable[Notice] = (),
         current_nodes: Codes[str] | None = None,
     ) -> Workload:
-        """A workload from arrays, the rest by default: namespace "default", priority 0, no tolerations or labels.
+        """Build a workload from arrays.
 
+        Parameters
+        ----------
+        names : iterable of str
+            The unique names of the P pods, in arrival order.
+        requests : array-like of int, shape (P, R)
+            The requests, in the order and units of `schema`.
+        schema : ResourceSchema, optional
+            The resources; by default cpu (milli-CPU), memory (bytes) and pods.
+        namespaces : Codes[str], optional
+            The namespace of each pod; "default" by default.
+        tolerations : Codes[Tolerations], optional
+            The tolerations of each pod; none by default.
+        priority : array-like of int, shape (P,), optional
+            The priorities; 0 by default.
+        labels : mapping of str to Codes[str], optional
+            One column per label key; none by default.
+        specs : Codes[PodSpec], optional
+            The other scheduling constraints; none by default.
+        leaving : array-like of int, shape (P,), optional
+            The termination codes; see `Workload`. By default no pod is terminating.
+        started_ns : array-like of int, shape (P,), optional
+            The start times in nanoseconds since the Unix epoch. By default no pod has started.
+        source : str, default ""
+            A description of where the data came from.
+        arrival_ns : array-like of int, shape (P,), optional
+            The arrival times in nanoseconds since the start of the run.
+        duration_ns : array-like of int, shape (P,), optional
+            The run times in nanoseconds.
+        notices : iterable of Notice, default ()
+            Notices about the input.
+        current_nodes : Codes[str], optional
+            The current node of each pod, for running pods that are placed again.
+
+        Returns
+        -------
+        Workload
+            The new workload.
+
+        Raises
+        ------
+        InputError
+            If a request or a time is negative, or a time column has the wrong length.
+
+        Examples
+        --------
         >>> Workload.of(["web", "db"], [[500, 2**30, 1], [2000, 2**33, 1]])
         Workload(2 pods, 2 distinct requests, 2.5 cores, 9 GiB)
         """
@@ -155,14 +225,35 @@ class Workload:
 
     @classmethod
     def synthetic(cls, pods: int, classes: int = 100, seed: int = 0, cluster: Cluster | None = None) -> Workload:
-        """Pods of `classes` distinct requests, Zipf-distributed and interleaved, that fill a cluster to about 80 %.
+        """Generate pods that fill a cluster to about 80 % of its CPU.
 
-        Sized for `cluster` (its ready, untainted nodes and what is free there), or for
-        Cluster.synthetic of a tenth as many nodes: all pods fit, under any policy that spreads or
-        packs, and cpu, the tighter resource, ends near 80 % requested. With fewer than five or so
-        pods a node requests stop at a seventh of the largest node, and the cluster stays emptier.
-        Raises InputError if the cluster has no such room. Same arguments, same workload.
+        All pods fit under any spreading or packing policy, and CPU is the dominant resource. Requests are capped at one
+        seventh of the largest node, so with fewer than about five pods per node the cluster stays emptier.
 
+        Parameters
+        ----------
+        pods : int
+            The number of pods.
+        classes : int, default 100
+            The number of distinct requests. Their frequencies follow a Zipf distribution, and they are interleaved.
+        seed : int, default 0
+            The random seed. The same arguments give the same workload.
+        cluster : Cluster, optional
+            Size the requests for the free capacity of this cluster's ready, untainted nodes. By default they are sized
+            for a `Cluster.synthetic` with one node per ten pods.
+
+        Returns
+        -------
+        Workload
+            The generated pods.
+
+        Raises
+        ------
+        InputError
+            If an argument is invalid, or the cluster has too little free capacity.
+
+        Examples
+        --------
         >>> Workload.synthetic(1000, classes=20, seed=1)
         Workload(1,000 pods, 20 distinct requests, 2,974.9 cores, 11.6 TiB)
         """
@@ -172,16 +263,45 @@ class Workload:
 
     @classmethod
     def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Workload:
-        """A workload from a DataFrame (or dict of columns), one row a pod, in arrival order.
+        """Build a workload from a table with one row per pod, in arrival order.
 
-        Needs `pod`, `cpu_milli` (or `cpu`: quantities such as 2 or "500m") and `memory_bytes` (or
-        `memory`: "1.5Gi"). May have `gpu_milli` (or `gpu`: 2 or "500m"), `ephemeral_storage_bytes`, extended resources
-        ("nvidia.com/gpu"), `namespace`, `priority`, `tolerations` ("key=value:Effect,other:Effect"),
-        `spec`, `leaving`, `started_ns`, `arrival_ns` and `duration_ns` as `to_frame` writes them, and
-        `label:KEY` columns; a UserWarning names columns that mean nothing here. Raises InputError with column, row and
-        pod for a missing column or amount, one that is negative, not whole or 2^53 and more, a
-        name that stands twice, and a frame without rows.
+        Parameters
+        ----------
+        frame : DataFrame or mapping of columns
+            The pods, with their requests. The required columns are:
 
+            - `pod`: a unique name.
+            - `cpu_milli`, or `cpu` with quantities such as 2 or "500m".
+            - `memory_bytes`, or `memory` with quantities such as "1.5Gi".
+
+            The optional columns are:
+
+            - `gpu_milli`, or `gpu` with quantities such as 2 or "500m".
+            - `ephemeral_storage_bytes`, and extended resources such as "nvidia.com/gpu".
+            - `namespace`, `priority` and `label:KEY`.
+            - `tolerations`, such as "key=value:Effect,other:Effect".
+            - `spec`, `leaving`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
+        source : str, default "a frame"
+            A description of the data, for error messages and manifests.
+
+        Returns
+        -------
+        Workload
+            The pods in row order.
+
+        Raises
+        ------
+        InputError
+            If the table is empty, a required column or amount is missing, a name is repeated, or an amount is negative,
+            fractional or at least 2**53. The message names the column, row and pod.
+
+        Warns
+        -----
+        InputWarning
+            For columns that are not recognized.
+
+        Examples
+        --------
         >>> Workload.from_frame({"pod": ["web", "db"], "cpu": ["500m", 2], "memory": ["1Gi", "8Gi"]})
         Workload(2 pods, 2 distinct requests, 2.5 cores, 9 GiB)
         """
@@ -198,6 +318,11 @@ class Workload:
         ----------
         path : str, path or open file
             The table, which may be compressed with gzip. "-" is standard input.
+
+        Returns
+        -------
+        Workload
+            The pods in row order.
 
         Raises
         ------
@@ -223,11 +348,16 @@ class Workload:
         source : path, open file, parsed objects, or a list of these
             JSON or YAML, which may be compressed with gzip. A path can name a folder; "-" is standard input.
         which : {"pending", "all", "given"}, default "pending"
-            "pending" selects the pods that wait for a node. "all" selects every unfinished pod, as if none were
+            "pending" selects the pods without a node. "all" selects every unfinished pod, as if none were
             placed yet. "given" selects the same pods in input order, and keeps `nodeName` as a constraint.
         scheduler : str or collection of str, optional
             Select only pods with such a `schedulerName`. By default, "pending" selects the pods of
             "default-scheduler", and the other modes those of every scheduler.
+
+        Returns
+        -------
+        Workload
+            The selected pods.
 
         Raises
         ------
@@ -265,16 +395,38 @@ class Workload:
         return _parts.html_table(f"Workload: {counted(len(self), 'pod')}", rows, self.source.partition("\n")[0])
 
     def totals(self) -> Ints:
-        """int64[R]: what all pods ask together."""
+        """Return the total requests.
+
+        Returns
+        -------
+        int64[R]
+            The sum over all pods, in the order and units of `schema`.
+        """
         return np.asarray(self.requests.sum(axis=0), dtype=np.int64)
 
     def take(self, rows: npt.ArrayLike, names: Names | None = None) -> Workload:
-        """The pods of these rows (numbers or a mask), in this order.
+        """Select, reorder or repeat pods.
 
-        A row may stand more than once, as in a sample with replacement. Names stay unique: what
-        comes of a pod for the second time is called "name/2", or by the next number that is free;
-        unless other names are given. Raises InputError for rows that it hasn't.
+        Parameters
+        ----------
+        rows : array-like of int or bool
+            Row numbers in the desired order, or a mask. A row may be repeated, as in sampling with replacement.
+        names : Names, optional
+            The names of the selected pods. By default they keep their names, and repeats get the next unused suffix, as
+            in "name/2".
 
+        Returns
+        -------
+        Workload
+            The selected pods.
+
+        Raises
+        ------
+        InputError
+            If a row is out of range, or a mask has the wrong length.
+
+        Examples
+        --------
         >>> list(Workload.synthetic(5).take([4, 0]).names)
         ['pod-4', 'pod-0']
         >>> list(Workload.synthetic(5).take([4, 0, 4, 4]).names)
@@ -298,22 +450,41 @@ class Workload:
         )
 
     def _checked_rows(self, rows: npt.NDArray[Any]) -> Ints:
-        """int64[]: the rows that numbers or a mask name; from the end where they are negative."""
+        """Convert row numbers or a mask to int64 rows. Negative numbers count from the end."""
         count = len(self)
         if rows.dtype == np.bool_ and rows.shape == (count,):
             return np.flatnonzero(rows)
         if rows.ndim != 1 or (len(rows) and rows.dtype.kind not in "iu"):
             raise InputError(
-                f"rows are {rows.dtype} of shape {rows.shape}; wanted row numbers, or a bool for each of {count:,} pods"
+                f"rows are {rows.dtype} of shape {rows.shape}; expected row numbers, or a mask of length {count:,}"
             )
         if len(rows) and not -count <= rows.min() <= rows.max() < count:
             row = rows.max() if rows.max() >= count else rows.min()
-            raise InputError(f"there is no row {row:,} among {counted(count, 'pod')}, which begin with row 0")
+            raise InputError(f"row {row:,} is out of range for {counted(count, 'pod')}; rows start at 0")
         return rows.astype(np.int64)
 
     def with_times(self, arrival_ns: npt.ArrayLike, duration_ns: npt.ArrayLike | None = None) -> Workload:
-        """The same pods with when each arrives and how long it runs; on and on if that isn't said.
+        """Set the arrival times and run times of the pods.
 
+        Parameters
+        ----------
+        arrival_ns : array-like of int, shape (P,)
+            The arrival times in nanoseconds since the start of the run.
+        duration_ns : array-like of int, shape (P,), optional
+            The run times in nanoseconds. By default the pods run indefinitely.
+
+        Returns
+        -------
+        Workload
+            A copy with the times.
+
+        Raises
+        ------
+        InputError
+            If a time is negative, or an array has the wrong length.
+
+        Examples
+        --------
         >>> Workload.synthetic(3).with_times([0, 5, 5]).arrival_ns.tolist()
         [0, 5, 5]
         """
@@ -321,7 +492,18 @@ class Workload:
         return replace(self, arrival_ns=np.asarray(arrival_ns), duration_ns=runs)
 
     def with_schema(self, schema: ResourceSchema) -> Workload:
-        """The same pods in a schema that has these resources and maybe more, of which they ask 0."""
+        """Extend the workload to more resources.
+
+        Parameters
+        ----------
+        schema : ResourceSchema
+            The resources to include. Any other resources of the workload follow them.
+
+        Returns
+        -------
+        Workload
+            The same pods, which request 0 of each new resource.
+        """
         if schema == self.schema:
             return self
         wider = schema.union(self.schema)
@@ -330,9 +512,19 @@ class Workload:
         return replace(self, schema=wider, requests=_parts.sealed(requests))
 
     def columns(self, schema: ResourceSchema, order: Ints | None = None) -> PodColumns:
-        """What a policy sees of the pods, over the resources of a schema that has theirs; in the order of arrival.
+        """Return the pods in the form that policies read.
 
-        order : int64[P]  rows in the order they arrive; None for as they stand
+        Parameters
+        ----------
+        schema : ResourceSchema
+            The resources of the run, which must include those of the workload.
+        order : int64[P], optional
+            The rows in arrival order. By default the order of the workload.
+
+        Returns
+        -------
+        PodColumns
+            The pods in arrival order.
         """
         work = self.with_schema(schema)
         rows = np.arange(len(self)) if order is None else order
@@ -353,9 +545,22 @@ class Workload:
         )
 
     def add_to(self, state: ClusterState) -> Ints:
-        """Add the pods to a state of the same resources, where they wait; gives their rows there.
+        """Add the pods to a cluster state as pending pods.
 
-        Raises StateConflict for a name that a pod there has.
+        Parameters
+        ----------
+        state : ClusterState
+            A state whose schema includes the resources of the workload.
+
+        Returns
+        -------
+        int64[P]
+            The rows of the pods in the state.
+
+        Raises
+        ------
+        StateConflict
+            If the state already has a pod with one of the names.
         """
         return state.add_pods(
             self.names,
@@ -370,7 +575,14 @@ class Workload:
         )
 
     def classes(self) -> pd.DataFrame:
-        """The distinct requests, most frequent first: resource columns, `count` (pods), `share` (of all pods, 0..1)."""
+        """Count the pods with each distinct request.
+
+        Returns
+        -------
+        DataFrame
+            One row per distinct request, most frequent first, with the resource columns, `count` (the number of pods)
+            and `share` (their fraction of all pods).
+        """
         import pandas as pd
 
         codes, sample = self._classes
@@ -384,11 +596,15 @@ class Workload:
         return pd.DataFrame({**columns, "count": counts[order], "share": counts[order] / max(len(self), 1)})
 
     def to_frame(self) -> pd.DataFrame:
-        """One row a pod in arrival order: pod, cpu_milli, memory_bytes, other resources, namespace, priority,
-        tolerations, then spec, leaving, started_ns, arrival_ns and duration_ns where any pod has them, label:KEY.
+        """Return the pods as a table that `from_frame` accepts.
 
-        Amounts are int64, priority int32, namespace, tolerations and labels categories, missing where there is none;
-        spec is JSON.
+        Returns
+        -------
+        DataFrame
+            One row per pod in arrival order, with the columns pod, cpu_milli, memory_bytes, other resources, namespace,
+            priority and tolerations, and, if present, spec (as JSON), leaving, started_ns, arrival_ns, duration_ns and
+            label:KEY. Amounts are int64 and priority is int32. Namespace, tolerations and labels are categorical, with
+            missing values where a pod has none.
         """
         return workload_frame(self)
 
@@ -406,7 +622,13 @@ class Workload:
         save_table(self.to_frame(), path, "workload")
 
     def content_hash(self) -> str:
-        """sha256 (hex) of what the pods are: names, order, requests and the rest, but not `source`."""
+        """Return a hash of the pods, including their order.
+
+        Returns
+        -------
+        str
+            The SHA-256 digest in hexadecimal. It does not cover `source`, `notices` or `current_nodes`.
+        """
         return self._hash
 
     @cached_property
@@ -425,7 +647,7 @@ class Workload:
         )
 
     def _rare_parts(self) -> dict[str, Iterable[bytes]]:
-        """What most workloads have nothing of, and then isn't hashed."""
+        """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
         specs = _parts.as_texts(self.specs, lambda spec: "" if spec == PLAIN else repr(spec))
         if (specs.codes >= 0).any():

@@ -1,4 +1,4 @@
-"""Values and rules: entities, ports, resources. Standard library and numpy as plain data."""
+"""Domain model: entities, ports, resources and pure rules. Uses only the standard library and NumPy."""
 
 from k8slab._lazy import lazy_getattr
 

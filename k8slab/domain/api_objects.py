@@ -1,4 +1,4 @@
-"""What else an API server holds that scheduling depends on: namespaces, services, controllers, budgets."""
+"""API objects other than pods and nodes that affect scheduling: namespaces, services, controllers and budgets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Labels = Mapping[str, str]
 
 @dataclass(frozen=True)
 class Service:
-    """A service. selector : None selects no pod, () all of its namespace."""
+    """A Service. A `selector` of None matches no pod, and () matches all pods in the namespace."""
 
     namespace: str
     name: str
@@ -23,7 +23,7 @@ class Service:
 
 @dataclass(frozen=True)
 class Controller:
-    """A ReplicationController, ReplicaSet or StatefulSet, and the pods it means."""
+    """A ReplicationController, ReplicaSet or StatefulSet, with its pod selector."""
 
     namespace: str
     owner: Owner
@@ -32,12 +32,12 @@ class Controller:
 
 @dataclass(frozen=True)
 class DisruptionBudget:
-    """A PodDisruptionBudget: how many of its pods may go now.
+    """A PodDisruptionBudget with its current status.
 
-    selector  : None and () protect no pod
-    allowed   : status.disruptionsAllowed
-    disrupted : names of pods whose eviction is counted already
-    spec      : what it asks, by which `allowed` goes on as pods come and go
+    selector : None and () both protect no pod
+    allowed : status.disruptionsAllowed
+    disrupted : the names of the pods whose eviction is already counted
+    spec : the budget's spec, from which `allowed` is updated as pods are added and removed
     """
 
     namespace: str
@@ -50,7 +50,7 @@ class DisruptionBudget:
 
 @dataclass(frozen=True)
 class ApiObjects:
-    """All of these of one cluster. namespaces : name -> labels, only those that are known."""
+    """The API objects of one cluster. `namespaces` maps the name of each known namespace to its labels."""
 
     namespaces: Mapping[str, Labels] = field(default_factory=dict)
     services: tuple[Service, ...] = ()

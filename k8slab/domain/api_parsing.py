@@ -1,9 +1,8 @@
-"""Selectors, node terms and spread constraints read from Kubernetes' API objects.
+"""Parse selectors, node selector terms and spread constraints from Kubernetes API objects.
 
-Each takes the parsed object, or None where its field is missing, and the path of the field for
-messages ("Pod default/web: spec.affinity..."), and raises InputError for what an API server
-would refuse. Only a node term may stay wrong: kube-scheduler lets one that doesn't parse match
-nothing, so it is kept as it stands unless `strict` is asked for.
+Each parser takes the decoded value, or None if the field is missing, and the field's path for error messages ("Pod
+default/web: spec.affinity..."). It raises InputError for values that an API server would reject. Node selector terms
+are the exception: kube-scheduler treats an invalid term as matching nothing, so it is kept unless `strict` is set.
 """
 
 from __future__ import annotations
@@ -28,13 +27,13 @@ _WHEN: Final = ("DoNotSchedule", "ScheduleAnyway")
 _POLICIES: Final = ("Honor", "Ignore")
 _TERM: Final = ("matchExpressions", "matchFields")
 _SHORT_WORD: Final = re.compile(r"[\w.:/%+,-]{0,48}")
-# Whether numbers and names may be any: for recorded objects that no API server has seen.
+# Disables range and name checks, for recorded objects that no API server has validated.
 UNVALIDATED: Final[ContextVar[bool]] = ContextVar("unvalidated", default=False)
-# What a field that is declared so must hold, and the words for it.
+# For each declared field type, the accepted runtime types and their description.
 _KINDS: Final[Mapping[str, tuple[Any, str]]] = {
     "bool": (bool | np.bool_, "True or False"),
-    "str": (str, "a text"),
-    "Mapping": (Mapping, "keys and values"),
+    "str": (str, "a string"),
+    "Mapping": (Mapping, "a mapping"),
 }
 
 
@@ -61,13 +60,13 @@ def describe_type(value: object) -> str:
 
 
 def refuse(path: str, found: object, wanted: str) -> Never:
-    """Raise the InputError of one field."""
+    """Raise InputError for an invalid field value."""
     shown = describe_type(found) if wanted.startswith(("an object", "a list")) else describe(found)
-    raise InputError(f"{path} is {shown}; wanted {wanted}")
+    raise InputError(f"{path} is {shown}; expected {wanted}")
 
 
 def selector_of(found: object, path: str) -> Selector | None:
-    """A label selector: matchLabels by key, then matchExpressions; None where there is none.
+    """Parse a label selector into its matchLabels, sorted by key, then its matchExpressions. None stays None.
 
     >>> selector_of({"matchLabels": {"app": "web"}}, "spec.selector")
     (Requirement(key='app', operator='In', values=('web',)),)
@@ -83,7 +82,7 @@ def selector_of(found: object, path: str) -> Selector | None:
 
 
 def equality_of(found: object, path: str) -> Selector:
-    """The plain map of a Service's or ReplicationController's selector, or matchLabels, as rules by key.
+    """Parse matchLabels, or a Service's or ReplicationController's selector, into requirements sorted by key.
 
     >>> equality_of({"tier": "db", "app": "web"}, "spec.selector")[0].key
     'app'
@@ -93,7 +92,7 @@ def equality_of(found: object, path: str) -> Selector:
 
 
 def node_terms_of(found: object, path: str, *, strict: bool = False) -> NodeTerms | None:
-    """A node selector's terms; None where there is no selector, which asks for nothing."""
+    """Parse the terms of a node selector. Return None, which allows every node, if there is no selector."""
     if found is None:
         return None
     items = objects_of(mapping_of(found, path).get("nodeSelectorTerms"), f"{path}.nodeSelectorTerms")
@@ -101,7 +100,7 @@ def node_terms_of(found: object, path: str, *, strict: bool = False) -> NodeTerm
 
 
 def preferred_node_terms_of(found: object, path: str, *, strict: bool = False) -> tuple[tuple[int, NodeTerm], ...]:
-    """(weight, term) of each in a list of preferred scheduling terms."""
+    """Parse a list of preferred scheduling terms into (weight, term) pairs."""
     return tuple(
         (
             whole_of(item.get("weight"), f"{where}.weight", 0, 2**31 - 1),
@@ -112,7 +111,7 @@ def preferred_node_terms_of(found: object, path: str, *, strict: bool = False) -
 
 
 def node_term_of(found: object, path: str, *, strict: bool = False) -> NodeTerm:
-    """One node selector term, its rules in their order.
+    """Parse one node selector term, keeping the order of its requirements.
 
     >>> node_term_of({"matchExpressions": [{"key": "gpu", "operator": "Exists"}]}, "terms[0]")
     NodeTerm(expressions=(Requirement(key='gpu', operator='Exists', values=()),), fields=())
@@ -129,7 +128,7 @@ def node_term_of(found: object, path: str, *, strict: bool = False) -> NodeTerm:
 
 
 def spread_constraint_of(found: object, path: str) -> SpreadConstraint:
-    """One topology spread constraint with its defaults filled in; its matchLabelKeys are the caller's to fold in."""
+    """Parse a topology spread constraint and apply its defaults. The caller must merge matchLabelKeys."""
     item = mapping_of(found, path)
     domains = item.get("minDomains")
     return SpreadConstraint(
@@ -158,35 +157,35 @@ def _requirement(rule: Mapping[str, Any], path: str, operators: tuple[str, ...],
 def _check(operator: str, values: tuple[str, ...], path: str, operators: tuple[str, ...]) -> None:
     choice_of(operator, f"{path}.operator", operators)
     if operator in ("In", "NotIn") and not values:
-        refuse(f"{path}.values", list(values), f"one value or more for {operator}")
+        refuse(f"{path}.values", list(values), f"at least one value for {operator}")
     if operator in ("Exists", "DoesNotExist") and values:
         refuse(f"{path}.values", list(values), f"no values for {operator}")
     if operator in ("Gt", "Lt") and len(values) != 1:
         refuse(f"{path}.values", list(values), f"one value for {operator}")
 
 
-# -- plain values --------------------------------------------------------------
+# -- basic values --------------------------------------------------------------
 
 
 def mapping_of(found: object, path: str) -> Mapping[str, Any]:
-    """An object with text keys."""
+    """Validate an object with string keys."""
     if not isinstance(found, Mapping):
         refuse(path, found, "an object")
     for key in found:
         if not isinstance(key, str):
-            refuse(path, found, f"keys that are texts, not {key!r}")
+            refuse(path, found, f"string keys, not {key!r}")
     return found
 
 
 def known_only(found: Mapping[str, Any], path: str, known: tuple[str, ...], what: str = "field") -> None:
-    """Raises UnknownName for a key that isn't among these."""
+    """Raise UnknownName for a key that is not in `known`."""
     for key in found:
         if key not in known:
-            raise UnknownName(what, key, known, f"It stands in {path}." if path else "")
+            raise UnknownName(what, key, known, f"Found in {path}." if path else "")
 
 
 def objects_of(found: object, path: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """(path, object) of each in a list of objects; none where the list is missing."""
+    """Yield (path, object) for each item of a list of objects. A missing list is empty."""
     if found is not None and not isinstance(found, list | tuple):
         refuse(path, found, "a list")
     for number, item in enumerate(found or ()):
@@ -194,46 +193,46 @@ def objects_of(found: object, path: str) -> Iterator[tuple[str, Mapping[str, Any
 
 
 def texts_of(found: object, path: str) -> tuple[str, ...]:
-    """A list of texts; none where the list is missing."""
+    """Validate a list of strings. A missing list is empty."""
     if found is not None and not isinstance(found, list | tuple):
-        refuse(path, found, "a list of texts")
+        refuse(path, found, "a list of strings")
     return tuple(text_of(item, f"{path}[{number}]") for number, item in enumerate(found or ()))
 
 
 def text_of(found: object, path: str) -> str:
-    """A text, which may be empty."""
+    """Validate a string, which may be empty."""
     if not isinstance(found, str):
-        refuse(path, found, "a text")
+        refuse(path, found, "a string")
     return found
 
 
 def choice_of(found: object, path: str, options: tuple[str, ...]) -> str:
-    """One of a few texts."""
+    """Validate a string that must be one of `options`."""
     if found not in options:
         refuse(path, found, f"one of {', '.join(options)}")
     return str(found)
 
 
 def whole_of(found: object, path: str, least: int, most: int) -> int:
-    """A whole number within bounds."""
+    """Validate an integer within inclusive bounds."""
     if not is_integer(found):
-        refuse(path, found, f"a whole number from {least:,} to {most:,}")
+        refuse(path, found, f"an integer from {least:,} to {most:,}")
     if not (least <= found <= most or UNVALIDATED.get()):
-        refuse(path, found, f"a whole number from {least:,} to {most:,}")
+        refuse(path, found, f"an integer from {least:,} to {most:,}")
     return int(found)
 
 
 def listed(given: Any, where: str, what: str, kind: Any = object) -> tuple[Any, ...]:
-    """The members of a list. InputError for one that stands alone, and for a text, which isn't a list of letters.
+    """Return the items of an iterable as a tuple, checking that each is an instance of `kind`.
 
-    kind : what each must be an instance of
+    Raises InputError for a single item, a string or a mapping.
     """
     if isinstance(given, str | Mapping) or not isinstance(given, Iterable):
-        raise InputError(f"{where}: {_shown(given, 'a single')}; wanted a list of {what}")
+        raise InputError(f"{where}: {_shown(given, 'a single')}; expected a list of {what}")
     found = tuple(given)
     for one in found:
         if not isinstance(one, kind):
-            raise InputError(f"{where} holds {_shown(one, 'a')}; wanted a list of {what}")
+            raise InputError(f"{where} contains {_shown(one, 'a')}; expected a list of {what}")
     return found
 
 
@@ -243,22 +242,22 @@ def _shown(value: object, article: str) -> str:
 
 
 def check_kinds(one: Any, where: str, **examples: Mapping[str, Any]) -> None:
-    """Raises InputError for a data class's field that is declared bool, str or Mapping and holds something else.
+    """Raise InputError if a dataclass field declared as bool, str or Mapping has another type.
 
-    Its annotations must be texts, as `from __future__ import annotations` makes them.
-    examples : what such a field may hold, by its name
+    The annotations must be strings, as with `from __future__ import annotations`. `examples` gives valid values by
+    field name for the error message.
     """
     for each in fields(one):
         declared, value, place = str(each.type), getattr(one, each.name), f"{where}: {each.name}"
         kind, wanted = _KINDS.get(declared.partition("[")[0], (object, ""))
         if not isinstance(value, kind):
             such = f" such as {examples[each.name]}" if each.name in examples else ""
-            raise InputError(f"{place}: {value!r}; wanted {wanted}{such}")
+            raise InputError(f"{place}: {value!r}; expected {wanted}{such}")
         if not declared.startswith("Mapping[str, "):
             continue
         for key, held in value.items():
             if not isinstance(key, str):
-                raise InputError(f"{place}: {key!r}={held!r}; wanted a text as key")
-            # The label 1 matches no selector that asks for "1".
+                raise InputError(f"{place}: {key!r}={held!r}; expected a string key")
+            # The integer label 1 would not match a selector for "1".
             if declared == "Mapping[str, str]" and not isinstance(held, str):
-                raise InputError(f'{place}: {key!r}={held!r}; wanted texts, such as {{"team": "1"}}')
+                raise InputError(f'{place}: {key!r}={held!r}; expected strings, such as {{"team": "1"}}')

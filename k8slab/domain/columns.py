@@ -1,4 +1,4 @@
-"""Columns of many things: the arrays that kernels, policies and frames share."""
+"""Columnar representations of pods and nodes, shared by kernels, policies and frames."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ V = TypeVar("V", bound=Hashable)
 S = TypeVar("S", bound=np.generic)
 Codes32 = npt.NDArray[np.int32]
 
-# What PodColumns.leaving holds: the pod stays, is being deleted, or is being deleted to make room for another.
+# The values of PodColumns.leaving: not terminating, terminating after deletion, or terminating after preemption.
 LEAVING: Final = ("no", "deleted", "preempted")
-# An instant that doesn't come.
+# A time that is never reached.
 NEVER: Final = 2**63 - 1
 NOT_STARTED: Final = NEVER
 
 
 def to_read(array: npt.NDArray[S]) -> npt.NDArray[S]:
-    """The array for a kernel that only reads it: side by side, and read-only.
+    """Return a contiguous read-only view for a kernel input.
 
-    Some arrays may be written, a workload's may not, and numba compiles a kernel once for each kind.
+    Numba compiles a kernel separately for writable and read-only arrays, so uniform inputs avoid recompilation.
     """
     view = np.ascontiguousarray(array).view()
     view.flags.writeable = False
@@ -39,7 +39,7 @@ def to_read(array: npt.NDArray[S]) -> npt.NDArray[S]:
 
 
 def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S]:
-    """The column if it has so many rows; else one at least twice as long, with `fill` where there was nothing.
+    """Return the column if it has at least `rows` rows, or else a copy at least twice as long, padded with `fill`.
 
     >>> with_room(np.array([7, 8]), 3, -1).tolist()
     [7, 8, -1, -1]
@@ -52,10 +52,14 @@ def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S
 
 @dataclass(frozen=True, eq=False)
 class Codes(Generic[V]):
-    """A column of few distinct values: `values[codes[row]]`, code -1 where a row has none.
+    """A dictionary-encoded column: the value of a row is `values[codes[row]]`.
 
-    codes  : int32[N]
-    values : the distinct values, in order of first appearance
+    Attributes
+    ----------
+    codes : int32[N]
+        The index into `values` for each row; -1 if the row has no value.
+    values : tuple
+        The distinct values, in order of first appearance.
     """
 
     codes: Codes32
@@ -63,19 +67,19 @@ class Codes(Generic[V]):
 
     @classmethod
     def of(cls, items: Iterable[V | None]) -> Codes[V]:
-        """Intern a sequence; None becomes code -1."""
+        """Encode a sequence of values. None becomes code -1."""
         index: dict[V, int] = {}
         codes = [-1 if item is None else index.setdefault(item, len(index)) for item in items]
         return cls(np.array(codes, dtype=np.int32), tuple(index))
 
     @classmethod
     def none(cls, count: int) -> Codes[V]:
-        """No value on any row."""
+        """Return a column of `count` missing values."""
         return cls(np.full(count, -1, dtype=np.int32), ())
 
     @classmethod
     def constant(cls, value: V, count: int) -> Codes[V]:
-        """The same value on every row."""
+        """Return a column with the same value in all `count` rows."""
         return cls(np.zeros(count, dtype=np.int32), (value,))
 
     def __len__(self) -> int:
@@ -86,11 +90,11 @@ class Codes(Generic[V]):
         return None if code < 0 else self.values[code]
 
     def take(self, rows: npt.NDArray[Any]) -> Codes[V]:
-        """The column of these rows, in this order."""
+        """Select rows in the given order."""
         return Codes(self.codes[rows], self.values)
 
     def joined(self, other: Codes[V]) -> Codes[V]:
-        """These rows and then the other's, with one numbering of the values."""
+        """Append the rows of another column, merging the two sets of values."""
         index = {value: code for code, value in enumerate(self.values)}
         assert len(index) == len(self.values), f"equal values have different codes: {self.values}"
         remap = [index.setdefault(value, len(index)) for value in other.values]
@@ -98,20 +102,20 @@ class Codes(Generic[V]):
         return Codes(np.concatenate([self.codes, codes]), tuple(index))
 
     def to_array(self) -> npt.NDArray[np.object_]:
-        """object[N] of the values, None where there is none."""
+        """Decode the column to object[N], with None for missing values."""
         return np.array([*self.values, None], dtype=object)[self.codes]
 
     def equals(self, value: V) -> npt.NDArray[np.bool_]:
-        """bool[N]: which rows have this value."""
+        """Return bool[N]: which rows have this value."""
         if value not in self.values:
             return np.zeros(len(self.codes), dtype=np.bool_)
         return np.asarray(self.codes == self.values.index(value))
 
 
 class Names(Sequence[str]):
-    """Unique names by row: a list, or "prefix-0", "prefix-1", ... made when asked for.
+    """Unique names by row: an explicit list, or "prefix-0", "prefix-1", ... generated on access.
 
-    A million generated names cost nothing until someone looks at them.
+    Generated names take no time or memory until they are read.
     """
 
     def __init__(self, names: Iterable[str] | None = None, *, prefix: str = "", count: int = 0) -> None:
@@ -123,7 +127,7 @@ class Names(Sequence[str]):
 
     @classmethod
     def beginning(cls, listed: list[str]) -> Names:
-        """The names that a list has now: it isn't copied, and may only be added to."""
+        """Return a view of the current items of a list. The list is not copied, and must only be appended to."""
         names = cls(count=len(listed))
         names._listed = listed
         return names
@@ -154,7 +158,7 @@ class Names(Sequence[str]):
         return (f"{self._prefix}{row}" for row in range(self._count))
 
     def row(self, name: str) -> int:
-        """The row of a name, -1 if no row has it."""
+        """Return the row of a name, or -1 if it is absent."""
         if self._listed is None and self._picked is None:
             digits = name[len(self._prefix) :]
             if name.startswith(self._prefix) and digits.isdecimal():
@@ -166,7 +170,7 @@ class Names(Sequence[str]):
         return self._rows.get(name, -1)
 
     def repeated(self) -> str | None:
-        """A name that stands on more than one row, None if there is none."""
+        """Return a name that occurs more than once, or None."""
         if len(self) < 2:
             return None
         if self._listed is None:
@@ -178,16 +182,16 @@ class Names(Sequence[str]):
         return next((name for name, count in Counter(self).items() if count > 1), None)
 
     def __repr__(self) -> str:
-        return f"Names({', '.join(self[:3])}{', ...' if len(self) > 3 else ''}; {len(self):,} in all)"
+        return f"Names({', '.join(self[:3])}{', ...' if len(self) > 3 else ''}; {len(self):,} in total)"
 
     def take(self, rows: npt.NDArray[Any]) -> Names:
-        """The names of these rows, in this order."""
+        """Select rows in the given order."""
         picked = Names(count=len(rows))
         picked._picked = (self, np.asarray(rows))
         return picked
 
     def to_array(self) -> npt.NDArray[np.object_]:
-        """object[N] of the names."""
+        """Return the names as object[N]."""
         out = np.empty(self._count, dtype=object)
         out[:] = list(self)
         return out
@@ -195,7 +199,7 @@ class Names(Sequence[str]):
 
 @dataclass(frozen=True)
 class Taint:
-    """A node's taint: pods stay away unless they tolerate it."""
+    """A node taint, which repels pods that do not tolerate it."""
 
     key: str
     value: str = ""
@@ -203,7 +207,7 @@ class Taint:
 
     @property
     def hard(self) -> bool:
-        """Whether it keeps pods away, and isn't just disliked."""
+        """Whether the taint excludes pods (NoSchedule, NoExecute) instead of only lowering the node's score."""
         return self.effect in ("NoSchedule", "NoExecute")
 
     def __str__(self) -> str:
@@ -212,9 +216,9 @@ class Taint:
 
 @dataclass(frozen=True)
 class Toleration:
-    """A pod's toleration. Empty key or effect stands for any; operator Exists ignores the value.
+    """A pod's toleration. An empty key or effect matches any, and the operator Exists ignores the value.
 
-    seconds : how long a NoExecute taint is tolerated once it is there; None is for ever
+    seconds : how long a NoExecute taint is tolerated after it is added; None means forever
     """
 
     key: str = ""
@@ -224,7 +228,7 @@ class Toleration:
     seconds: int | None = None
 
     def tolerates(self, taint: Taint) -> bool:
-        """Kubernetes' rule: effect, key and value match, where an empty one matches all."""
+        """Return whether the effect, key and value match a taint, by Kubernetes' rules."""
         return (
             self.effect in ("", taint.effect)
             and self.key in ("", taint.key)
@@ -238,17 +242,17 @@ Tolerations = tuple[Toleration, ...]
 
 @dataclass(frozen=True, eq=False)
 class PodColumns:
-    """What a policy may know of pods, in this order: of those that wait, or of those that run.
+    """The attributes of a list of pods, pending or running, that a policy can read.
 
-    requests    : int64[P, R]  what they need room for; where they count otherwise their spec says so
-    rows        : int64[P]     each pod's number in the run; seeds its random draws
+    requests    : int64[P, R]  the amounts that must fit; the spec's adjustments cover other accounting
+    rows        : int64[P]     each pod's index in the run, which seeds its random draws
     namespaces  : Codes[str]
     tolerations : Codes[Tolerations]
     priority    : int32[P]
     labels      : key -> Codes[str]
-    specs       : Codes[PodSpec]  what else they say about where they may run; -1 nothing
-    leaving     : int8[P]      code into LEAVING: whether they are being deleted, and why
-    started_ns  : int64[P]     when they began to run, since 1970; NOT_STARTED if they haven't
+    specs       : Codes[PodSpec]  the other scheduling constraints; code -1 for none
+    leaving     : int8[P]      index into `LEAVING`: whether the pod is terminating, and why
+    started_ns  : int64[P]     the start time since the Unix epoch; NOT_STARTED if the pod has not started
     """
 
     schema: ResourceSchema
@@ -268,7 +272,7 @@ class PodColumns:
 
     @classmethod
     def none(cls, schema: ResourceSchema) -> PodColumns:
-        """No pods."""
+        """Return empty columns."""
         rows = np.zeros(0, dtype=np.int64)
         return cls(
             schema=schema,
@@ -285,21 +289,21 @@ class PodColumns:
         )
 
     def spec(self, pod: int) -> PodSpec:
-        """What a pod says about where it may run."""
+        """Return the scheduling constraints of one pod."""
         return self.specs[pod] or PLAIN
 
     def labels_of(self, pod: int) -> dict[str, str]:
-        """The labels of one pod."""
+        """Return the labels of one pod."""
         found = {key: column[pod] for key, column in self.labels.items()}
         return {key: value for key, value in found.items() if value is not None}
 
 
 @dataclass(frozen=True, eq=False)
 class PlacedPods:
-    """Pods and the node of each: those that run, or those that were promised a node.
+    """Bound or nominated pods, with the node of each.
 
     node_rows : int64[P]
-    devices   : what they hold of their node's devices; None where nobody says
+    devices   : the pods' allocations on their nodes' devices; None if unknown
     """
 
     pods: PodColumns
@@ -308,27 +312,27 @@ class PlacedPods:
 
     @classmethod
     def none(cls, schema: ResourceSchema) -> PlacedPods:
-        """No pods."""
+        """Return an empty set of pods."""
         return cls(PodColumns.none(schema), np.zeros(0, dtype=np.int64))
 
 
 @dataclass(frozen=True, eq=False)
 class NodeColumns:
-    """What a policy may know of the cluster: views of the state's arrays, not to be written.
+    """The attributes of the cluster that a policy can read. The arrays are views of the state: do not write to them.
 
-    allocatable : int64[R, N]  what pods may use
-    requested   : int64[R, N]  bound pods and foreign usage
-    alive       : bool[N]      not removed
-    state       : int8[N]      code into domain.models.NODE_STATES
+    allocatable : int64[R, N]  the resources available to pods
+    requested   : int64[R, N]  the requests of bound pods, plus usage not attributed to a pod
+    alive       : bool[N]      False for removed nodes
+    state       : int8[N]      index into domain.models.NODE_STATES
     taints      : Codes[Taints]
     labels      : key -> Codes[str]
-    arrays      : name -> any per-node array a user attached, [N]
-    images      : Codes[Images], -1 where a node has none
-    bound       : gives the pods that run, read when asked for; None where nobody has them
-    bound_specs : what any of those may say; () if all are plain
-    nominated   : pods that wait for a node they were promised, or None
-    objects     : namespaces, services, controllers and budgets
-    devices     : capacity, use and slots of the nodes' devices; None where nobody says
+    arrays      : name -> [N]  custom per-node arrays
+    images      : Codes[Images], code -1 for a node without images
+    bound       : returns the bound pods on demand; None if they are not available
+    bound_specs : every spec that a bound pod may have; () if all have the default spec
+    nominated   : the pending pods that have a nominated node, or None
+    objects     : namespaces, services, controllers and disruption budgets
+    devices     : the capacity, usage and slots of the nodes' devices; None if unknown
     """
 
     schema: ResourceSchema
@@ -351,11 +355,11 @@ class NodeColumns:
         return int(self.allocatable.shape[1])
 
     def only(self, node_row: int) -> NodeColumns:
-        """The columns of one node: views, so that what is written to these arrays shows there."""
+        """Return the columns of one node as views, which reflect later writes to the full arrays."""
         return self._part(slice(node_row, node_row + 1), np.array([node_row]))
 
     def take(self, node_rows: Ints) -> NodeColumns:
-        """The columns of these nodes, in this order, without what runs there."""
+        """Select nodes in the given order, without their bound and nominated pods."""
         return replace(self._part(node_rows, node_rows), bound=None, bound_specs=(), nominated=None)
 
     def _part(self, which: slice | Ints, node_rows: Ints) -> NodeColumns:

@@ -1,9 +1,8 @@
-"""Devices that pods share: what a node has of them, what a pod takes of which one, and slices as MIG cuts them.
+"""Shared devices such as GPUs: per-device capacity, allocation rules and MIG slices.
 
-A device has a capacity in units: a GPU 1000 milli, a GPU whose memory is shared its share of the
-node's memory. A pod asks units of its node's kind: up to one device's capacity is a share of one
-device, more is so many whole ones. A device that is cut into slices has slots beside, of which a
-slice takes some that lie together.
+A device's capacity is 1000 milli-GPU or, if GPUs are shared by memory, its share of the node's GPU memory. A request of
+up to one device's capacity is a share of a single device; a larger request takes whole devices. A MIG device also has
+slots, of which each slice takes a contiguous range.
 """
 
 from __future__ import annotations
@@ -18,35 +17,36 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.resources import GPU
 
-WHOLE: Final = 1000  # milli of a GPU
-MOST_DEVICES: Final = 63  # of a node: the bits of an int64 that says which devices a pod has
-# Milli-GPU, or whole devices as Kubernetes' device plug-in counts them -> milli in one.
+WHOLE: Final = 1000  # milli-GPU per device
+MOST_DEVICES: Final = 63  # per node, so that a pod's devices fit in an int64 bitmask
+# Milli-GPU per unit of each GPU resource. The Kubernetes device plugin counts whole devices.
 MILLI: Final = {GPU: 1, "nvidia.com/gpu": WHOLE}
-# GPUs shared by memory: the node's memory over all its GPUs, which a pod asks of one, and how many GPUs it has.
+# For GPUs shared by memory: the node's total GPU memory, of which a pod takes part on one GPU, and its GPU count.
 GPU_MEMORY: Final = "aliyun.com/gpu-mem"
 GPU_COUNT: Final = "aliyun.com/gpu-count"
 
-# Labels. Of a node, the first of these that it has; of a pod: models joined by |, devices joined by -, a profile.
+# A node's GPU model is the first of MODEL_LABELS that it has. On a pod, SPEC_LABEL lists the accepted models separated
+# by "|", and INDEX_LABEL the assigned devices separated by "-".
 MODEL_LABELS: Final = ("gpu-model", "alibabacloud.com/gpu-card-model", "nvidia.com/gpu.product")
 SPEC_LABEL: Final = "gpu-spec"
 INDEX_LABEL: Final = "gpu-index"
-SLICING_LABEL: Final = "gpu-slicing"  # of a node: a name of SLICINGS
-SLICE_LABEL: Final = "gpu-slice"  # of a pod: a profile
+SLICING_LABEL: Final = "gpu-slicing"  # on a node: a key of SLICINGS
+SLICE_LABEL: Final = "gpu-slice"  # on a pod: a MIG profile
 
 
 @dataclass(frozen=True)
 class Slicing:
-    """How a device is cut: which profiles it offers, and so which combinations of them fit on it.
+    """The MIG geometry of a device, which determines the combinations of profiles that fit on it.
 
-    slots    : how many there are
-    profiles : name -> (slots it takes, the slots where it may begin)
+    slots    : the number of slots
+    profiles : name -> (slots required, allowed start slots)
     """
 
     slots: int
     profiles: Mapping[str, tuple[int, tuple[int, ...]]]
 
     def place(self, taken: int, profile: str) -> int:
-        """The bits of the first slots where a profile goes on a device whose `taken` bits are; 0 if nowhere.
+        """Return the bitmask of the first position where a profile fits beside the `taken` slots, or 0.
 
         >>> [bin(SLICINGS["A100-40GB"].place(taken, "3g.20gb")) for taken in (0, 0b1, 0b10001)]
         ['0b1111', '0b11110000', '0b0']
@@ -56,17 +56,17 @@ class Slicing:
         return next((mask for mask in masks if not mask & taken), 0)
 
     def milli_of(self, bits: int) -> int:
-        """What slots count for of the device's 1000."""
+        """Convert a slot bitmask to milli-GPU."""
         return bits.bit_count() * WHOLE // self.slots
 
     def profile_for(self, want: int) -> str:
-        """The smallest profile of so many milli, "" if none has."""
+        """Return the smallest profile that covers a request in milli-GPU, or "" if none does."""
         sizes = {name: size for name, (size, _) in self.profiles.items() if size * WHOLE >= want * self.slots}
         return min(sizes, key=lambda name: sizes[name], default="")
 
 
 def _mig(gib: int) -> Slicing:
-    """Eight slots of memory, as A100 and H100 have them; seven can begin a slice of one."""
+    """Return the A100 and H100 geometry: eight memory slots of `gib` GiB; a one-slot slice can use the first seven."""
     names = {
         f"1g.{gib}gb": (1, tuple(range(7))),
         f"1g.{2 * gib}gb": (2, (0, 2, 4, 6)),
@@ -88,11 +88,11 @@ SLICINGS: Final[Mapping[str, Slicing]] = {
 
 
 class Devices(NamedTuple):
-    """The devices of N nodes, D the most that one has.
+    """The devices of N nodes, where D is the largest device count of any node.
 
-    capacity : int64[N, D]  units, 0 beyond the node's own
-    used     : int64[N, D]  what the pods there hold
-    slots    : int64[N, D]  bits of the slots that are taken of a device that is cut into slices
+    capacity : int64[N, D]  units; 0 beyond the node's device count
+    used     : int64[N, D]  units allocated to pods
+    slots    : int64[N, D]  bitmask of the occupied slots of a MIG device
     """
 
     capacity: Ints
@@ -101,10 +101,10 @@ class Devices(NamedTuple):
 
 
 class Held(NamedTuple):
-    """What P pods hold of their node's devices.
+    """The allocations of P pods on the devices of their nodes.
 
     amounts : int[P, D]  units
-    slots   : int[P, D]  bits
+    slots   : int[P, D]  bitmask of MIG slots
     """
 
     amounts: npt.NDArray[np.integer]
@@ -112,30 +112,30 @@ class Held(NamedTuple):
 
 
 def counts_devices(names: Sequence[str]) -> bool:
-    """Whether any of these resources is of devices that pods share."""
+    """Return whether any of these resources is provided by shared devices."""
     return any(name in MILLI or name == GPU_MEMORY for name in names)
 
 
 def milli_units(names: Sequence[str]) -> Ints:
-    """int64[R]: the milli-GPU that one of each resource stands for."""
+    """Return int64[R]: the milli-GPU per unit of each resource."""
     return np.array([MILLI.get(name, 0) for name in names], dtype=np.int64)
 
 
 def asked_units(names: Sequence[str], requests: Ints) -> Ints:
-    """int64[P]: what pods ask of devices, from their requests int64[P, R]: milli-GPU, else memory of one GPU."""
+    """Return each pod's device request, int64[P], from requests int64[P, R]: milli-GPU, or else GPU memory."""
     milli = requests @ milli_units(names)
     memory = requests[:, names.index(GPU_MEMORY)] if GPU_MEMORY in names else np.zeros_like(milli)
     return np.where(milli > 0, milli, memory)
 
 
 def device_capacity(names: Sequence[str], allocatable: Ints) -> Ints:
-    """int64[N, D]: the units of each device that nodes have, from what they allow, int64[R, N]."""
+    """Return the capacity of each device, int64[N, D], from the nodes' allocatable resources, int64[R, N]."""
     each, count = np.full(allocatable.shape[1], WHOLE), milli_units(names) @ allocatable // WHOLE
     if GPU_MEMORY in names and GPU_COUNT in names:
         memory, gpus = allocatable[names.index(GPU_MEMORY)], allocatable[names.index(GPU_COUNT)]
         shared = (count == 0) & (gpus > 0)
         each, count = np.where(shared, memory // np.maximum(gpus, 1), each), np.where(shared, gpus, count)
-    # A node of more devices than bits has none to tell apart; whoever must tells so.
+    # A node with more devices than the bitmask can hold is not tracked. Callers that need its devices report that.
     count = np.where(count > MOST_DEVICES, 0, count)
     return np.where(np.arange(int(count.max(initial=0))) < count[:, None], each[:, None], 0).astype(np.int64)
 
@@ -178,10 +178,10 @@ def default_allocation(free: Ints, want: int) -> Ints:
 
 
 def fullest(free: Ints, capacity: Ints, want: int) -> Ints | None:
-    """Which units a pod takes of each device, int64[D], by the default rule; None where none will do.
+    """Return the units, int64[D], that a request takes under the default rule, or None if it does not fit.
 
-    A share goes to the device with least left that has it, whole devices are the first that are
-    free altogether; of equals the first.
+    A share goes to the fullest device that can hold it, and whole devices are the first idle ones. Ties go to the
+    lowest index.
 
     >>> fullest(np.array([1000, 400, 600]), np.array([1000] * 3), 500).tolist()
     [0, 0, 500]
@@ -203,7 +203,7 @@ def fullest(free: Ints, capacity: Ints, want: int) -> Ints | None:
 
 
 def idlest(free: Ints, want: int) -> Ints:
-    """int64[D]: where no device will do, what is free of the idlest devices, one after the other."""
+    """Return the units, int64[D], for a request that fits no single device, filling the emptiest devices first."""
     taken = np.zeros_like(free)
     for device in np.argsort(-free, kind="stable").tolist():
         taken[device] = max(min(want - int(taken.sum()), int(free[device])), 0)
@@ -211,10 +211,10 @@ def idlest(free: Ints, want: int) -> Ints:
 
 
 def sliced(slicing: Slicing, taken: Ints, capacity: Ints, profile: str, want: int) -> tuple[int, int]:
-    """(device, bits) for a slice on one of a node's devices: where most is taken already; (-1, 0) where none will do.
+    """Return (device, slot bitmask) for a MIG slice on the fullest device that fits it, or (-1, 0).
 
-    taken   : int64[D]  bits
-    profile : "" for the smallest of `want` milli
+    taken   : int64[D]  bitmask of the occupied slots
+    profile : "" selects the smallest profile that covers the request in milli-GPU
     """
     name = profile or slicing.profile_for(want)
     order = sorted(np.flatnonzero(capacity > 0).tolist(), key=lambda j: -int(taken[j]).bit_count())
@@ -223,5 +223,5 @@ def sliced(slicing: Slicing, taken: Ints, capacity: Ints, profile: str, want: in
 
 
 def bits_of(amounts: npt.NDArray[np.integer]) -> Ints:
-    """int64[P]: which devices hold anything of amounts int[P, D]."""
+    """Return int64[P]: a bitmask of the devices with a nonzero amount in int[P, D]."""
     return np.asarray((amounts > 0) @ (np.int64(1) << np.arange(amounts.shape[1])), dtype=np.int64)

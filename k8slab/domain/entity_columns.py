@@ -1,4 +1,4 @@
-"""Entities as columns: the exact integers behind the floats of pods and nodes."""
+"""Convert Pod and Node entities, which use floats, to exact integer columns."""
 
 from __future__ import annotations
 
@@ -17,31 +17,31 @@ from k8slab.domain.taints import taint_of, toleration_of
 from k8slab.errors import InputError
 from k8slab.units import bytes_to_mib, cores_to_milli, mib_to_bytes, milli_to_cores
 
-# The API's nodes have no limit on the number of their pods.
+# Node entities have no pod limit.
 UNLIMITED_PODS: Final = 2**31 - 1
-# As for all inputs: float64 counts exactly up to here, and no machine has 8 PiB of memory.
+# The limit for all inputs: float64 is exact up to here, and no machine has 8 PiB of memory.
 _ABSURD: Final = 2**53
 _DUST: Final = 1e-9
 
 
 def milli_of(cores: float, what: str) -> int:
-    """milli-CPU of cores, rounded up, 0 for a negative number. Raises InputError, naming `what`, if it isn't one."""
+    """Convert cores to milli-CPU, rounding up; negative values give 0. Raises InputError if not finite or too large."""
     return _bounded(cores_to_milli(_not_negative(cores, what)), what, cores)
 
 
 def bytes_of(mib: float, what: str) -> int:
-    """Bytes of MiB, by the rules of `milli_of`."""
+    """Convert MiB to bytes, under the rules of `milli_of`."""
     return _bounded(mib_to_bytes(_not_negative(mib, what)), what, mib)
 
 
 def whole_milli_of(cores: float, what: str) -> int:
-    """milli-CPU of cores that are there, rounded down: nothing is promised that isn't. Else as `milli_of`."""
+    """Like `milli_of`, but round down, so that capacity is never overstated."""
     milli = milli_of(cores, what)
     return milli if milli_to_cores(milli) <= cores + _DUST else max(milli - 1, 0)
 
 
 def whole_bytes_of(mib: float, what: str) -> int:
-    """Bytes of MiB that are there, by the rules of `whole_milli_of`."""
+    """Like `bytes_of`, but round down, so that capacity is never overstated."""
     amount = bytes_of(mib, what)
     return amount if bytes_to_mib(amount) <= mib + _DUST else max(amount - 1, 0)
 
@@ -50,11 +50,11 @@ def check_pod(pod: Pod) -> None:
     """Raise InputError for a pod with a phase, priority, count, label or amount that no column can hold."""
     what = f"pod {pod.pod_id!r}"
     if not isinstance(pod.phase, PodPhase):
-        raise InputError(f"{what}: phase is {pod.phase!r}, wanted a PodPhase")
+        raise InputError(f"{what}: phase is {pod.phase!r}; expected a PodPhase")
     if not -(2**31) <= pod.priority < 2**31:
-        raise InputError(f"{what}: priority is {pod.priority!r}, wanted an int32")
+        raise InputError(f"{what}: priority is {pod.priority!r}; expected an int32")
     if not -(2**31) <= pod.restart_count < 2**31:
-        raise InputError(f"{what}: restart_count is {pod.restart_count!r}, wanted an int32")
+        raise InputError(f"{what}: restart_count is {pod.restart_count!r}; expected an int32")
     _check_labels(what, pod.labels)
     request_of(pod)
 
@@ -63,17 +63,17 @@ def check_node(node: Node) -> None:
     """Raise InputError for a node with a state, label or amount that no column can hold."""
     what = f"node {node.node_id!r}"
     if not isinstance(node.state, NodeState):
-        raise InputError(f"{what}: state is {node.state!r}, wanted a NodeState")
+        raise InputError(f"{what}: state is {node.state!r}; expected a NodeState")
     _check_labels(what, node.labels)
     allocatable_of(node)
     used_of(node)
 
 
 def request_of(pod: Pod) -> dict[str, int]:
-    """What a pod asks for by resource. Raises InputError for a negative request, NaN, or an absurd one."""
+    """Return a pod's requests by resource. Raises InputError if one is negative, NaN or too large."""
     for name, amount in (("cpu_request", pod.cpu_request), ("memory_request", pod.memory_request)):
         if amount < 0:
-            raise InputError(f"pod {pod.pod_id!r}: {name} is {amount!r}, wanted 0 or more")
+            raise InputError(f"pod {pod.pod_id!r}: {name} is {amount!r}; expected 0 or more")
     return {
         CPU: milli_of(pod.cpu_request, f"pod {pod.pod_id!r}: cpu_request"),
         MEMORY: bytes_of(pod.memory_request, f"pod {pod.pod_id!r}: memory_request"),
@@ -82,14 +82,14 @@ def request_of(pod: Pod) -> dict[str, int]:
 
 
 def spec_of(pod: Pod) -> PodSpec:
-    """A pod's image and limits, for pods that are made like it. Raises InputError as `milli_of` does."""
+    """Return a pod's image and limits as a template for replicas. Raises InputError like `milli_of`."""
     cpu = milli_of(pod.cpu_limit, f"pod {pod.pod_id!r}: cpu_limit")
     memory = bytes_of(pod.memory_limit, f"pod {pod.pod_id!r}: memory_limit")
     return PodSpec(images=(pod.container_image,), limits=((CPU, cpu), (MEMORY, memory)))
 
 
 def allocatable_of(node: Node) -> dict[str, int]:
-    """What pods may use of a node by resource. Raises InputError as `milli_of` does."""
+    """Return a node's allocatable amounts by resource. Raises InputError like `milli_of`."""
     return {
         CPU: whole_milli_of(node.cpu_allocatable, f"node {node.node_id!r}: cpu_allocatable"),
         MEMORY: whole_bytes_of(node.memory_allocatable, f"node {node.node_id!r}: memory_allocatable"),
@@ -98,7 +98,7 @@ def allocatable_of(node: Node) -> dict[str, int]:
 
 
 def used_of(node: Node) -> dict[str, int]:
-    """What a node says is in use, by resource. Raises InputError as `milli_of` does."""
+    """Return a node's reported usage by resource. Raises InputError like `milli_of`."""
     return {
         CPU: milli_of(node.cpu_used, f"node {node.node_id!r}: cpu_used"),
         MEMORY: bytes_of(node.memory_used, f"node {node.node_id!r}: memory_used"),
@@ -107,17 +107,17 @@ def used_of(node: Node) -> dict[str, int]:
 
 
 def taints_of(node: Node) -> Taints:
-    """A node's taints; empty texts are none."""
+    """Parse a node's taints, ignoring empty strings."""
     return tuple(taint_of(text) for text in map(str.strip, node.taints) if text)
 
 
 def tolerations_of(pod: Pod) -> Tolerations:
-    """A pod's tolerations; empty texts are none."""
+    """Parse a pod's tolerations, ignoring empty strings."""
     return tuple(toleration_of(text) for text in map(str.strip, pod.tolerations) if text)
 
 
 def node_columns_of(nodes: Sequence[Node]) -> NodeColumns:
-    """The columns of nodes in this order: cpu, memory and pods."""
+    """Build the columns of these nodes, with the resources cpu, memory and pods."""
     schema = ResourceSchema()
     states = np.array([NODE_STATES.index(node.state) for node in nodes], dtype=np.int8)
     return NodeColumns(
@@ -135,7 +135,7 @@ def node_columns_of(nodes: Sequence[Node]) -> NodeColumns:
 
 
 def pod_columns_of(pods: Sequence[Pod], schema: ResourceSchema, first_row: int = 0) -> PodColumns:
-    """The columns of pods in this order, numbered from `first_row`."""
+    """Build the columns of these pods, numbered from `first_row`."""
     return PodColumns(
         schema=schema,
         names=Names(pod.pod_id for pod in pods),
@@ -154,7 +154,7 @@ def pod_columns_of(pods: Sequence[Pod], schema: ResourceSchema, first_row: int =
 def _check_labels(what: str, labels: Mapping[str, str]) -> None:
     for key, value in labels.items():
         if not isinstance(key, str) or not isinstance(value, str):
-            raise InputError(f"{what}: label {key!r} is {value!r}, wanted texts")
+            raise InputError(f"{what}: label {key!r} is {value!r}; expected a string key and value")
 
 
 def _labels(labels: Sequence[dict[str, str]]) -> dict[str, Codes[str]]:
@@ -171,11 +171,11 @@ def _stack(schema: ResourceSchema, amounts: Sequence[dict[str, int]]) -> Ints:
 
 def _not_negative(amount: float, what: str) -> float:
     if not math.isfinite(amount):
-        raise InputError(f"{what} is {amount!r}, wanted a number")
+        raise InputError(f"{what} is {amount!r}; expected a finite number")
     return max(amount, 0)
 
 
 def _bounded(amount: int, what: str, given: float) -> int:
     if amount > _ABSURD:
-        raise InputError(f"{what} is {given!r}, beyond what any machine has")
+        raise InputError(f"{what} is {given!r}, which is too large; expected at most 2^53 milli-CPU or bytes")
     return amount

@@ -1,4 +1,4 @@
-"""Points in time: int64 nanoseconds since 1970 inside, datetimes in UTC in the entities."""
+"""Conversion between internal times (int64 nanoseconds since the Unix epoch) and the UTC datetimes of entities."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SECOND_NS: Final = 1_000_000_000
 
 
 def to_ns(instant: datetime) -> int:
-    """Nanoseconds since 1970, exactly. A datetime without a zone is taken as UTC.
+    """Convert a datetime exactly to nanoseconds since the Unix epoch. A naive datetime is treated as UTC.
 
     >>> to_ns(datetime(1970, 1, 1, 0, 0, 1, 5))
     1000005000
@@ -22,12 +22,12 @@ def to_ns(instant: datetime) -> int:
 
 
 def from_ns(instant_ns: int) -> datetime:
-    """The datetime in UTC; below a microsecond, which it can't hold, is cut off."""
+    """Convert nanoseconds since the Unix epoch to a UTC datetime, truncated to microseconds."""
     return _EPOCH + timedelta(microseconds=instant_ns // 1000)
 
 
 class UtcTime:
-    """The time that entities are stamped with: what a service goes by when it is given no clock."""
+    """The system time, which a service uses if it is given no clock."""
 
     def now(self) -> int:
         return to_ns(utc_now())

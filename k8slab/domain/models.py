@@ -1,6 +1,6 @@
-"""The entities of the orchestration API: small mutable values, read from and saved to repositories.
+"""The entities of the orchestration API: small mutable records that are read from and saved to repositories.
 
-An entity is a snapshot: changing one changes nothing else until it is saved.
+An entity is a copy: modifying it has no effect until it is saved.
 """
 
 from __future__ import annotations
@@ -12,12 +12,18 @@ from typing import Any, Final
 
 
 def utc_now() -> datetime:
-    """The present, in UTC: what a new entity is stamped with when nothing else is said."""
+    """Return the current time, which is the default timestamp of new entities.
+
+    Returns
+    -------
+    datetime
+        A timezone-aware time in UTC.
+    """
     return datetime.now(UTC)
 
 
 class PodPhase(Enum):
-    """Where a pod is in its life."""
+    """The lifecycle phase of a pod, as in Kubernetes: PENDING, RUNNING, SUCCEEDED, FAILED or UNKNOWN."""
 
     PENDING = "pending"
     RUNNING = "running"
@@ -27,7 +33,7 @@ class PodPhase(Enum):
 
 
 class NodeState(Enum):
-    """Whether a node can take pods: only a ready one can."""
+    """The state of a node: READY, NOT_READY, UNKNOWN or CORDONED. Only a ready node accepts new pods."""
 
     READY = "ready"
     NOT_READY = "not_ready"
@@ -36,7 +42,7 @@ class NodeState(Enum):
 
 
 class ConsensusRole(Enum):
-    """What a member of a Raft cluster is at the moment."""
+    """The current role of a Raft member: LEADER, FOLLOWER or CANDIDATE."""
 
     LEADER = "leader"
     FOLLOWER = "follower"
@@ -44,27 +50,58 @@ class ConsensusRole(Enum):
 
 
 class ScalingDirection(Enum):
-    """Which way a deployment goes, by one replica."""
+    """The direction in which a deployment is scaled by one replica: UP, DOWN or NONE."""
 
     UP = "up"
     DOWN = "down"
     NONE = "none"
 
 
-# In columns a phase or state is its index here.
+# Columns store a phase or state as its index in these tuples.
 POD_PHASES: Final = tuple(PodPhase)
 NODE_STATES: Final = tuple(NodeState)
 
 
 @dataclass
 class Pod:
-    """One pod: what it asks for, where it is, how it fares.
+    """A pod with its resource requests, node and status.
 
-    node_id     : the node it is on, "" for none
-    cpu_*       : cores
-    memory_*    : MiB
-    tolerations : "key=value:Effect", "key=value", "key:Effect", "key" (any value), "*" (any key)
-    priority    : of several pods that wait, the highest is placed first
+    Parameters
+    ----------
+    pod_id : str
+        The unique ID.
+    name : str
+        The name. A pod belongs to a deployment if its name starts with the deployment's name.
+    namespace : str
+        The namespace.
+    node_id : str
+        The ID of the pod's node, or "" if it has none.
+    phase : PodPhase
+        The lifecycle phase.
+    container_image : str
+        The container image.
+    replicas : int, default 1
+        A replica count that is stored with the pod. The pod itself always counts as one.
+    cpu_request : float, default 0.5
+        The CPU request in cores.
+    memory_request : float, default 512
+        The memory request in MiB.
+    cpu_limit : float, default 1.0
+        The CPU limit in cores.
+    memory_limit : float, default 1024
+        The memory limit in MiB.
+    restart_count : int, default 0
+        The number of restarts.
+    labels : dict of str to str, optional
+        The labels; none by default.
+    created_at : datetime, optional
+        The creation time; by default the current time.
+    last_restart : datetime, optional
+        The time of the latest restart.
+    tolerations : list of str, optional
+        Each is "key=value:Effect", "key=value", "key:Effect", "key" (any value) or "*" (any key).
+    priority : int, default 0
+        Pending pods with a higher priority are scheduled first.
     """
 
     pod_id: str
@@ -88,13 +125,36 @@ class Pod:
 
 @dataclass
 class Node:
-    """One node: what it has, what of it is in use, and by which pods.
+    """A node with its capacity, usage and pods.
 
-    cpu_*       : cores
-    memory_*    : MiB
-    *_used      : requests of its pods, and any usage that no known pod explains
-    pods        : ids
-    taints      : "key=value:Effect", "key=value", "key:Effect", "key"; NoSchedule if no effect is said
+    Parameters
+    ----------
+    node_id : str
+        The unique ID.
+    name : str
+        The name.
+    state : NodeState
+        Only a ready node accepts new pods.
+    cpu_capacity : float, default 16.0
+        The total CPU in cores.
+    memory_capacity : float, default 64000
+        The total memory in MiB.
+    cpu_allocatable : float, default 15.0
+        The CPU available to pods, in cores.
+    memory_allocatable : float, default 60000
+        The memory available to pods, in MiB.
+    cpu_used : float, default 0
+        The CPU requests of the node's pods plus usage not attributed to a pod, in cores.
+    memory_used : float, default 0
+        The same for memory, in MiB.
+    pods : list of str, optional
+        The IDs of the pods on the node.
+    labels : dict of str to str, optional
+        The labels; none by default.
+    taints : list of str, optional
+        Each is "key=value:Effect", "key=value", "key:Effect" or "key". The default effect is NoSchedule.
+    last_heartbeat : datetime, optional
+        The time of the latest heartbeat; by default the current time.
     """
 
     node_id: str
@@ -114,12 +174,31 @@ class Node:
 
 @dataclass
 class RaftState:
-    """What a member of a Raft cluster knows.
+    """The state of one Raft member.
 
-    log              : the caller's entries in order; each has its `term` and `index` (from 1) beside
-                       the caller's own keys, which win where they are the same
-    commit_index     : entries up to this one are decided
-    election_timeout : seconds without a leader before an election, at least
+    Parameters
+    ----------
+    node_id : str
+        The ID of the member.
+    role : ConsensusRole
+        The current role.
+    term : int, default 0
+        The current term.
+    voted_for : str, optional
+        The member that received this member's vote in the current term.
+    commit_index : int, default 0
+        The index of the last committed entry.
+    last_applied : int, default 0
+        The index of the last applied entry.
+    log : list of dict, optional
+        The caller's entries in order. Each also has the keys `term` and `index` (from 1), unless the caller's own keys
+        override them.
+    votes_received : set of str, optional
+        The members that voted for this member.
+    election_timeout : float, default 5.0
+        The minimum time without a leader before an election starts, in seconds.
+    last_heartbeat_time : datetime, optional
+        The time of the latest heartbeat; by default the current time.
     """
 
     node_id: str
@@ -136,11 +215,30 @@ class RaftState:
 
 @dataclass
 class AutoScalingConfig:
-    """How a deployment, the pods of a namespace whose names start with its name, is scaled.
+    """The scaling rule of a deployment.
 
-    target_*        : percent of the limits that the requests of running pods should come to
-    *_cooldown      : seconds since the last step, in either direction
-    last_scale_time : set by the scaler
+    Parameters
+    ----------
+    config_id : str
+        The unique ID.
+    deployment_name : str
+        The deployment consists of the pods in `namespace` whose names start with this name.
+    namespace : str
+        The namespace of the deployment.
+    min_replicas : int, default 2
+        The minimum number of pods.
+    max_replicas : int, default 10
+        The maximum number of pods.
+    target_cpu_utilization : float, default 70.0
+        The target for the CPU requests of running pods, in percent of their limits.
+    target_memory_utilization : float, default 80.0
+        The same for memory.
+    scale_up_cooldown : float, default 60
+        Seconds that must pass after scaling in either direction before scaling up.
+    scale_down_cooldown : float, default 300
+        Seconds that must pass after scaling in either direction before scaling down.
+    last_scale_time : datetime, optional
+        The time of the latest scaling step. The autoscaler sets it.
     """
 
     config_id: str
@@ -157,9 +255,28 @@ class AutoScalingConfig:
 
 @dataclass
 class SelfHealingEvent:
-    """What the healer saw and did.
+    """A failure and the action that the self-healer took.
 
-    event_type : "pod_failure" or "node_evacuation"
+    Parameters
+    ----------
+    event_id : str
+        The unique ID.
+    timestamp : datetime
+        The time of the event.
+    event_type : str
+        "pod_failure" or "node_evacuation".
+    pod_id : str
+        The ID of the affected pod.
+    node_id : str
+        The ID of the affected node.
+    description : str
+        A description of the failure.
+    action_taken : str
+        The action, such as "evicted".
+    success : bool
+        Whether the action succeeded.
+    metadata : dict, optional
+        Additional data; empty by default.
     """
 
     event_id: str

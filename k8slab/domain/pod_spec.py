@@ -1,7 +1,6 @@
-"""What a pod says about where it may run, as values that are equal when they say the same.
+"""A pod's scheduling constraints, as immutable values that compare by content.
 
-A workload of a million pods has few of these: columns hold them interned, and all that
-they match is worked out once for each.
+Even a million pods have few distinct specs. Columns intern them, so matching is done once per distinct value.
 """
 
 from __future__ import annotations
@@ -17,35 +16,35 @@ ZONE: Final = "topology.kubernetes.io/zone"
 
 @dataclass(frozen=True)
 class Requirement:
-    """One rule on one label, or on the field metadata.name: a matchExpression or matchField."""
+    """One matchExpressions entry on a label, or one matchFields entry on metadata.name."""
 
     key: str
     operator: str
     values: tuple[str, ...] = ()
 
 
-# ANDed. None is no selector, which matches nothing; () is an empty one, which matches everything.
+# All requirements must match. None is a missing selector, which matches nothing; () matches everything.
 Selector = tuple[Requirement, ...]
 
 
 @dataclass(frozen=True)
 class NodeTerm:
-    """Rules on a node's labels and fields, ANDed; without any it matches no node."""
+    """Requirements on a node's labels and fields, all of which must match. An empty term matches no node."""
 
     expressions: Selector = ()
     fields: Selector = ()
 
 
-# ORed. None asks for nothing; () matches no node.
+# At least one term must match. None allows every node; () matches no node.
 NodeTerms = tuple[NodeTerm, ...]
 
 
 @dataclass(frozen=True)
 class PodTerm:
-    """Other pods that a pod wants near or far, and what "near" is: one (anti-)affinity term.
+    """One pod affinity or anti-affinity term.
 
-    namespaces  : names; the pod's own is already here where the term names and selects none
-    among       : the namespace selector; None selects none, () all
+    namespaces : the namespace names; includes the pod's own if the term neither lists nor selects any
+    among : the namespaceSelector; None selects no namespace, and () selects all
     """
 
     topology_key: str
@@ -56,7 +55,7 @@ class PodTerm:
 
 @dataclass(frozen=True)
 class SpreadConstraint:
-    """One topology spread constraint with its defaults filled in, matchLabelKeys folded into the selector."""
+    """A topology spread constraint, with defaults applied and matchLabelKeys merged into the selector."""
 
     topology_key: str
     max_skew: int
@@ -69,14 +68,14 @@ class SpreadConstraint:
 
 @dataclass(frozen=True)
 class HostPort:
-    """A port of the node that a pod takes."""
+    """A host port that a pod occupies on its node."""
 
     port: int
     protocol: str = "TCP"
     ip: str = "0.0.0.0"
 
     def conflicts(self, other: HostPort) -> bool:
-        """Same protocol and port, and the same address or either one's is all."""
+        """Return whether protocol and port are equal, and the addresses are equal or one is the wildcard."""
         same_ip = self.ip == other.ip or "0.0.0.0" in (self.ip, other.ip)
         return same_ip and (self.protocol, self.port) == (other.protocol, other.port)
 
@@ -92,13 +91,13 @@ class Owner:
 
 @dataclass(frozen=True)
 class Adjustment:
-    """How a pod counts for more or less of a resource in other places than its request.
+    """Offsets from a pod's request for one resource, where kube-scheduler counts a different amount.
 
-    Each is added to the request, in the resource's unit.
+    Each offset is added to the request, in the resource's unit.
 
-    held    : what the node's requested grows by
-    nonzero : what the node's NonZeroRequested grows by: with assumed amounts where a container names none
-    scored  : what NodeResourcesFit's score adds to the node's amount
+    held : for the node's Requested
+    nonzero : for the node's NonZeroRequested, which assumes defaults for containers without a request
+    scored : for the amount that the NodeResourcesFit score adds to the node's total
     """
 
     resource: str
@@ -109,23 +108,25 @@ class Adjustment:
 
 @dataclass(frozen=True)
 class PodSpec:
-    """What a scheduler reads of a pod beside its requests, labels, tolerations and priority; and its limits.
+    """A pod's limits, and its scheduling inputs other than requests, labels, tolerations and priority.
 
-    node_name       : the only node it may go to, "" for any
-    node_selector   : labels that a node must have
-    node_required   : required node affinity; None asks for nothing
-    node_preferred  : (weight, term) of preferred node affinity
-    affinity, anti_affinity           : required terms
-    near_preferred, far_preferred     : (weight, term) of preferred pod affinity and anti-affinity
-    spread          : its own topology spread constraints; () leaves it to the profile's defaults
-    ports           : host ports
-    images          : one a container, init containers first, as named with a tag or digest
-    gates           : scheduling gates that hold it back
-    may_preempt     : False for preemptionPolicy Never
-    owner           : its controller, which the default spread constraints follow
-    nominated_to    : the node it was promised, where others leave to make room; "" for none
-    adjustments     : where it counts for other amounts than its request
-    limits          : (resource, amount), in the resource's unit; () where nobody said. No policy reads them
+    node_name      : the only allowed node; "" for any
+    node_selector  : the labels that a node must have
+    node_required  : required node affinity; None allows every node
+    node_preferred : (weight, term) pairs of preferred node affinity
+    affinity       : required pod affinity terms
+    anti_affinity  : required pod anti-affinity terms
+    near_preferred : (weight, term) pairs of preferred pod affinity
+    far_preferred  : (weight, term) pairs of preferred pod anti-affinity
+    spread         : topology spread constraints; () uses the profile's defaults
+    ports          : host ports
+    images         : one per container, init containers first, with tag or digest
+    gates          : scheduling gates
+    may_preempt    : False for preemptionPolicy Never
+    owner          : the pod's controller, which determines the default spread selector
+    nominated_to   : nominatedNodeName; "" for none
+    adjustments    : offsets for resources that are not counted at their request
+    limits         : (resource, amount) pairs in the resource's unit; () if unset. No policy reads them
 
     >>> PodSpec() == PodSpec(ports=())
     True
@@ -151,7 +152,7 @@ class PodSpec:
     _hash: int = field(init=False, repr=False, compare=False, default=0)
 
     def __post_init__(self) -> None:
-        # Interned by the million: hashed once, not at each look.
+        # Specs are interned millions of times, so compute the hash once.
         parts = (
             self.node_name, self.node_selector, self.node_required, self.node_preferred, self.affinity,
             self.anti_affinity, self.near_preferred, self.far_preferred, self.spread, self.ports, self.images,
@@ -163,20 +164,20 @@ class PodSpec:
         return self._hash
 
     def naming(self, resources: Collection[str]) -> PodSpec:
-        """The same for a pod that requests these now: what was assumed of them ends."""
+        """Return the spec without adjustments for these resources, for a pod that requests them explicitly."""
         left = tuple(item for item in self.adjustments if item.resource not in resources)
         return self if left == self.adjustments else replace(self, adjustments=left)
 
     @property
     def looks_at_room_alone(self) -> bool:
-        """Whether such a pod, refused, waits for room on a node or for a node to change, and for nothing else."""
+        """Whether only freed capacity or a node change can make such a pod schedulable after a rejection."""
         others = self.pod_terms or self.spread or self.ports or self.gates or self.nominated_to
-        # A node that is charged with less than its pods request has more room than it seems to.
+        # With a negative adjustment, a node has more free capacity than its pods' requests suggest.
         return not others and all(item.held >= 0 for item in self.adjustments)
 
     @property
     def pod_terms(self) -> tuple[PodTerm, ...]:
-        """All terms about other pods, required and preferred."""
+        """All pod affinity and anti-affinity terms, required and preferred."""
         preferred = (*self.near_preferred, *self.far_preferred)
         return (*self.affinity, *self.anti_affinity, *(term for _, term in preferred))
 
@@ -186,7 +187,7 @@ PLAIN: Final = PodSpec()
 
 @dataclass(frozen=True)
 class Image:
-    """An image that a node has."""
+    """A container image that is present on a node."""
 
     names: tuple[str, ...]
     size_bytes: int

@@ -1,4 +1,4 @@
-"""Objects that several members keep alike: their verbs are intents, what they have in mind goes into snapshots."""
+"""Replicate an object across members: its mutating methods become commands, and its state joins snapshots."""
 
 from __future__ import annotations
 
@@ -11,21 +11,24 @@ from k8slab.domain.ports import IntentPort
 
 
 def replicate(thing: Any, name: str, intents: IntentPort, *, verbs: Iterable[str] = (), memory: Iterable[str]) -> None:
-    """Let an object be the same for every member that does this to its own, with the same name.
+    """Keep an object identical on all members that register their own instance under the same name.
 
-    verbs  : its methods that become intents: called where one decides, carried out by all. What they do must follow
-             from their arguments, from what they find in the state and from the object's memory alone
-    memory : the attributes that these methods change, and share with no other object
+    verbs : the methods that become replicated commands, called on the leader and applied by all members. Their effect
+        must depend only on their arguments, the cluster state and the attributes in `memory`
+    memory : the attributes that these methods modify. They must not be shared with other objects
 
-    >>> class Alone:
+    >>> class LocalLog:
     ...     def register(self, verb, act): self.act = act
-    ...     def decide(self, verb, *given): print(verb, *given); return self.act(*given)
+    ...     def decide(self, verb, *args): print(verb, *args); return self.act(*args)
     ...     def keep(self, part, take, put): self.take, self.put = take, put
-    >>> intents, heard = Alone(), type("Heard", (), {"words": [], "hear": lambda self, word: self.words.append(word)})()
-    >>> replicate(heard, "heard", intents, verbs=["hear"], memory=["words"]); heard.hear("hello")
-    heard.hear hello
-    >>> kept = intents.take(); heard.hear("you"); intents.put(kept); heard.words
-    heard.hear you
+    >>> class Notes:
+    ...     def __init__(self): self.words = []
+    ...     def add(self, word): self.words.append(word)
+    >>> log, notes = LocalLog(), Notes()
+    >>> replicate(notes, "notes", log, verbs=["add"], memory=["words"]); notes.add("hello")
+    notes.add hello
+    >>> snapshot = log.take(); notes.add("you"); log.put(snapshot); notes.words
+    notes.add you
     ['hello']
     """
     for verb in verbs:

@@ -1,4 +1,4 @@
-"""Which resources a cluster counts, in which exact integer unit, under which column name."""
+"""Resource names, their exact integer units, and their column names in frames."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ PODS: Final = "pods"
 GPU: Final = "gpu"
 EPHEMERAL_STORAGE: Final = "ephemeral-storage"
 
-# kube-scheduler counts in int64 and lets sums and hundredfold amounts wrap around; so do its plug-ins here.
+# kube-scheduler uses int64 and lets sums and products with 100 overflow. The ported plugins do the same.
 LARGEST_AMOUNT: Final = 2**63 - 1
-# Other scores multiply by a hundred and must stay exact.
+# Other scores multiply by 100 and must not overflow.
 LARGEST_EXACT_AMOUNT: Final = LARGEST_AMOUNT // 100
 
 _MILLI: Final = {CPU, GPU}
@@ -25,7 +25,7 @@ _BYTES: Final = {MEMORY, EPHEMERAL_STORAGE}
 
 
 def unit_of(resource: str) -> str:
-    """The unit a resource is counted in: "milli", "bytes" or "count"."""
+    """Return the unit of a resource: "milli", "bytes" or "count"."""
     if resource in _MILLI:
         return "milli"
     if resource in _BYTES or resource.startswith("hugepages-"):
@@ -34,7 +34,7 @@ def unit_of(resource: str) -> str:
 
 
 def is_extended(resource: str) -> bool:
-    """Whether it is an extended resource: named with a prefix that isn't Kubernetes' own.
+    """Return whether a resource is an extended resource, with a prefix outside kubernetes.io.
 
     >>> [is_extended(name) for name in ("nvidia.com/gpu", "kubernetes.io/x", "cpu")]
     [True, False, False]
@@ -43,22 +43,23 @@ def is_extended(resource: str) -> bool:
 
 
 def is_gpu(resource: str) -> bool:
-    """Whether it counts GPUs, whoever made them."""
+    """Return whether a resource counts GPUs of any vendor."""
     return resource == GPU or resource.endswith("/gpu")
 
 
 def is_scalar(resource: str) -> bool:
-    """Whether a score counts it only for pods that request it: all but cpu, memory, ephemeral-storage and pods."""
+    """Return whether a resource is scored only for pods that request it: any but cpu, memory, ephemeral-storage, pods.
+    """
     return resource not in (CPU, MEMORY, EPHEMERAL_STORAGE, PODS)
 
 
 def is_known(resource: str) -> bool:
-    """Whether Kubernetes may have a resource of this name."""
+    """Return whether Kubernetes accepts this resource name."""
     return not is_scalar(resource) or "/" in resource or resource.startswith(("hugepages-", "attachable-volumes-"))
 
 
 def column_of(resource: str) -> str:
-    """The name of a resource's column in frames, unit last.
+    """Return the frame column name of a resource, with the unit as a suffix.
 
     >>> [column_of(name) for name in ("cpu", "memory", "pods", "ephemeral-storage", "nvidia.com/gpu")]
     ['cpu_milli', 'memory_bytes', 'pods', 'ephemeral_storage_bytes', 'nvidia.com/gpu']
@@ -70,9 +71,9 @@ def column_of(resource: str) -> str:
 
 
 def resource_of(column: str) -> str | None:
-    """The resource whose column has this name, or None if no resource has.
+    """Return the resource of a frame column, or None if it is not a resource column.
 
-    Extended resources are columns of their own name, which holds a "/".
+    The column of an extended resource is the resource name itself, which contains a "/".
 
     >>> resource_of("memory_bytes"), resource_of("nvidia.com/gpu"), resource_of("zone")
     ('memory', 'nvidia.com/gpu', None)
@@ -89,45 +90,115 @@ def resource_of(column: str) -> str | None:
 
 @dataclass(frozen=True)
 class ResourceSchema:
-    """The resources of a run, in row order: cpu, memory, pods, then any others.
+    """The ordered list of resources that indexes the resource axis of arrays.
 
-    Amounts are exact int64 in the unit of `unit_of`: milli-CPU, bytes, counts.
-    "pods" is a resource like any other: a node allows so many, a pod requests one.
+    Amounts are exact int64 values in milli-CPU, milli-GPU, bytes or counts. "pods" is an ordinary resource: a node's
+    amount is its pod limit, and each pod requests one.
+
+    Parameters
+    ----------
+    names : tuple of str, default ("cpu", "memory", "pods")
+        Distinct resource names, starting with cpu, memory and pods.
+
+    Examples
+    --------
+    >>> ResourceSchema.of(["gpu"]).columns
+    ('cpu_milli', 'memory_bytes', 'pods', 'gpu_milli')
     """
 
     names: tuple[str, ...] = (CPU, MEMORY, PODS)
 
     def __post_init__(self) -> None:
         assert self.names[:3] == (CPU, MEMORY, PODS), f"cpu, memory, pods must come first: {self.names}"
-        assert len(set(self.names)) == len(self.names), f"a resource stands twice: {self.names}"
+        assert len(set(self.names)) == len(self.names), f"duplicate resource: {self.names}"
 
     @classmethod
     def of(cls, resources: Iterable[str]) -> ResourceSchema:
-        """A schema of cpu, memory, pods and these, in the order given."""
+        """Build a schema from additional resources.
+
+        Parameters
+        ----------
+        resources : iterable of str
+            Resource names. Duplicates are ignored.
+
+        Returns
+        -------
+        ResourceSchema
+            cpu, memory and pods, followed by the other resources in the given order.
+        """
         return cls(tuple(dict.fromkeys((CPU, MEMORY, PODS, *resources))))
 
     def __len__(self) -> int:
         return len(self.names)
 
     def index(self, resource: str) -> int:
-        """The row of a resource. Raises ValueError where the schema has none of that name."""
+        """Return the position of a resource.
+
+        Parameters
+        ----------
+        resource : str
+            The resource name.
+
+        Returns
+        -------
+        int
+            The index into `names`.
+
+        Raises
+        ------
+        ValueError
+            If the schema does not have the resource.
+        """
         return self.names.index(resource)
 
     @property
     def columns(self) -> tuple[str, ...]:
-        """The frame columns of the resources, in row order."""
+        """The frame column name of each resource."""
         return tuple(column_of(name) for name in self.names)
 
     def union(self, other: ResourceSchema) -> ResourceSchema:
-        """A schema with the resources of both, these first."""
+        """Combine two schemas.
+
+        Parameters
+        ----------
+        other : ResourceSchema
+            The resources to add.
+
+        Returns
+        -------
+        ResourceSchema
+            The resources of this schema, followed by the new ones of `other`.
+        """
         return ResourceSchema.of((*self.names, *other.names))
 
     def rows_in(self, wider: ResourceSchema) -> npt.NDArray[np.int64]:
-        """int64[R]: the row of each of these resources in a schema that has them all."""
+        """Map the resources of this schema to their positions in another.
+
+        Parameters
+        ----------
+        wider : ResourceSchema
+            A schema that has all resources of this one.
+
+        Returns
+        -------
+        int64[R]
+            The index of each resource in `wider`.
+        """
         return np.array([wider.index(name) for name in self.names], dtype=np.int64)
 
     def vector(self, amounts: Mapping[str, int]) -> npt.NDArray[np.int64]:
-        """int64[R] of amounts by resource name; what is not named is 0."""
+        """Convert amounts by name to an array in schema order.
+
+        Parameters
+        ----------
+        amounts : mapping of str to int
+            The amounts, in each resource's unit.
+
+        Returns
+        -------
+        int64[R]
+            The amounts; 0 for omitted resources.
+        """
         out = np.zeros(len(self.names), dtype=np.int64)
         for name, amount in amounts.items():
             out[self.index(name)] = amount

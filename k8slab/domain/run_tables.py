@@ -1,8 +1,7 @@
-"""The tidy tables that control loops write: what a row of each holds.
+"""The schemas of the tidy tables that controllers write.
 
-One place, so that a column means the same to who writes and who reads. `pod` and `node`
-are rows of the state here; frames show names. k8slab.analysis.frames says what the
-columns of the frames mean.
+Writers and readers share these definitions. Pods and nodes are stored as state rows, which the result frames convert to
+names. `k8slab.analysis.frames` describes the columns of the frames.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import Final, Literal
 Kind = Literal["int", "float", "text", "bool"]
 
 TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
-    # Anything that happens that no other table tells: arrivals of faults, evictions refused, pods that find no node.
+    # Events that no other table covers, such as faults, rejected evictions and unschedulable pods.
     "events": {
         "time_ns": "int",
         "controller": "text",
@@ -22,8 +21,8 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "node_row": "int",
         "detail": "text",
     },
-    # A change of a workload's scale, by whatever autoscaler, or of the reasons why it can't be what metrics want:
-    # replicas before, desired now, and proposed by the metric that wants most; the conditions' reasons.
+    # A change in a workload's scale or in its autoscaler's conditions: the previous and desired replica counts, the
+    # largest proposal of any metric, and the reason of each condition.
     "scaling": {
         "time_ns": "int",
         "autoscaler": "text",
@@ -37,7 +36,7 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "active": "text",
         "limited": "text",
     },
-    # What an autoscaler of nodes did, and what the cloud made of it: one row a step, or a node.
+    # Actions of node autoscalers and their outcomes at the cloud provider: one row per step or per node.
     "node_scaling": {
         "time_ns": "int",
         "autoscaler": "text",
@@ -48,8 +47,8 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "node_row": "int",
         "reason": "text",
     },
-    # What Karpenter did about a node that it had launched, or why it left it alone, when that changed. A command is
-    # about one node or several, a row each; savings are the whole command's.
+    # Changes in Karpenter's decision to disrupt or keep a node that it launched. A command has one row per node, and
+    # each row carries the savings of the whole command.
     "disruptions": {
         "time_ns": "int",
         "autoscaler": "text",
@@ -64,7 +63,7 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "replacement": "text",
         "detail": "text",
     },
-    # What right-sizing did to a pod, what it should request by then, and what it did before.
+    # Right-sizing actions on pods, with the recommended and the previous requests.
     "right_sizing": {
         "time_ns": "int",
         "autoscaler": "text",
@@ -76,14 +75,14 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "cpu_milli_before": "int",
         "memory_bytes_before": "int",
     },
-    # Pods that the descheduler had evicted, and by which strategy.
+    # Pods that the descheduler evicted, with the strategy.
     "descheduling": {
         "time_ns": "int",
         "strategy": "text",
         "pod_row": "int",
         "node_row": "int",
     },
-    # What a healer did about a pod or a node: restart, eviction, drain, replacement.
+    # Self-healing actions on pods and nodes: restart, eviction, drain and replacement.
     "healing": {
         "time_ns": "int",
         "action": "text",
@@ -93,7 +92,7 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "success": "bool",
         "detail": "text",
     },
-    # What a detector holds a node (or pod) to be, when that changes; and the truth beside it.
+    # Changes in the condition that a detector reports for a node or pod, with the ground truth.
     "health": {
         "time_ns": "int",
         "detector": "text",
@@ -104,7 +103,7 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "since_ns": "int",
         "reason": "text",
     },
-    # The ground truth of faults: what was broken from when to when.
+    # The ground truth of faults: the affected node or pod, and the start and end times.
     "faults": {
         "start_ns": "int",
         "end_ns": "int",

@@ -1,4 +1,4 @@
-"""Which labels match which rules: Kubernetes' selectors, for one object or for a column of many."""
+"""Kubernetes label and node selector matching, for single objects and for columns."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _INT64: Final = 2**63
 
 
 def value_matches(rule: Requirement, value: str | None) -> bool:
-    """Whether a label's value, None where there is none, is as one rule of a label selector wants it.
+    """Return whether a label value (None if the label is missing) satisfies a label selector requirement.
 
     >>> value_matches(Requirement("app", "NotIn", ("web",)), None)
     True
@@ -34,9 +34,9 @@ def value_matches(rule: Requirement, value: str | None) -> bool:
 
 
 def node_value_matches(rule: Requirement, value: str | None) -> bool:
-    """The same by a rule of a node selector, which also has Gt and Lt; one that doesn't parse matches nothing.
+    """Return whether a label value satisfies a node selector requirement, which also supports Gt and Lt.
 
-    A rule with a value that no label may have doesn't parse either.
+    An invalid requirement matches nothing. This includes one with a value that is not a valid label value.
 
     >>> node_value_matches(Requirement("cores", "Gt", ("9",)), "010")
     True
@@ -57,11 +57,11 @@ def node_value_matches(rule: Requirement, value: str | None) -> bool:
 
 
 def selects(selector: Selector | None, labels: Mapping[str, str]) -> bool:
-    """Whether a label selector matches these labels: None matches nothing, an empty one everything."""
+    """Return whether a label selector matches these labels. None matches nothing, and () matches everything."""
     return selector is not None and all(value_matches(rule, labels.get(rule.key)) for rule in selector)
 
 
-@lru_cache(maxsize=1024)  # a column asks the same of each of its values
+@lru_cache(maxsize=1024)  # called with the same argument for each value of a column
 def _are_label_values(values: tuple[str, ...]) -> bool:
     return all(len(value) <= 63 and _LABEL_VALUE.fullmatch(value) for value in values)
 
@@ -75,7 +75,7 @@ def _int64(text: str) -> int | None:
 
 
 def selector_mask(selector: Selector | None, labels: Mapping[str, Codes[str]], count: int) -> Mask:
-    """bool[count]: which rows a label selector matches."""
+    """Return bool[count]: the rows that a label selector matches."""
     if selector is None:
         return np.zeros(count, dtype=np.bool_)
     mask = np.ones(count, dtype=np.bool_)
@@ -85,7 +85,7 @@ def selector_mask(selector: Selector | None, labels: Mapping[str, Codes[str]], c
 
 
 def node_terms_mask(terms: NodeTerms | None, labels: Mapping[str, Codes[str]], names: Names) -> Mask:
-    """bool[N]: which nodes match any of the terms; None asks for nothing, so all do."""
+    """Return bool[N]: the nodes that match any of the terms. None matches all nodes."""
     if terms is None:
         return np.ones(len(names), dtype=np.bool_)
     mask = np.zeros(len(names), dtype=np.bool_)
@@ -95,7 +95,7 @@ def node_terms_mask(terms: NodeTerms | None, labels: Mapping[str, Codes[str]], n
 
 
 def node_term_mask(term: NodeTerm, labels: Mapping[str, Codes[str]], names: Names) -> Mask:
-    """bool[N]: which nodes match one term; one without any rule matches none."""
+    """Return bool[N]: the nodes that match one term. An empty term matches none."""
     if not term.expressions and not term.fields:
         return np.zeros(len(names), dtype=np.bool_)
     mask = np.ones(len(names), dtype=np.bool_)
@@ -110,15 +110,15 @@ def _rule_mask(rule: Requirement, column: Codes[str] | None, count: int, matches
     if column is None:
         return np.full(count, matches(rule, None), dtype=np.bool_)
     if rule.operator == "In" and len(rule.values) == 1:
-        # Each of a thousand deployments asks for one of a thousand values: the others needn't be looked at.
+        # Avoids testing every value, which is quadratic if a thousand deployments each select their own.
         return column.equals(rule.values[0])
-    # By value, not by row: a column has few.
+    # Test each distinct value once instead of each row.
     verdicts = [matches(rule, value) for value in column.values]
     return np.array([*verdicts, matches(rule, None)], dtype=np.bool_)[column.codes]
 
 
 def _field_mask(rule: Requirement, names: Names) -> Mask:
-    """Only the name, and exactly one value: what else a field may ask matches nothing."""
+    """Match a matchFields requirement. Only metadata.name with exactly one value can match."""
     if rule.key != "metadata.name" or len(rule.values) != 1 or rule.operator not in ("In", "NotIn"):
         return np.zeros(len(names), dtype=np.bool_)
     mask = np.zeros(len(names), dtype=np.bool_)

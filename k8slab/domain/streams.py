@@ -1,4 +1,4 @@
-"""Random draws: one seed, and a stream of its own for each subsystem."""
+"""Independent named random streams derived from one seed."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from k8slab.validation import check_integer
 
 
 class Streams:
-    """Generators that are a function of the seed and a name alone.
+    """A factory of random number generators that depend only on the seed and a name.
 
-    So one subsystem more, or one more draw in it, leaves what all others draw as it was;
-    and it doesn't matter who asks first.
+    Adding a subsystem or a draw does not affect the other streams, and neither does the order of creation.
 
     >>> streams = Streams(seed=7)
     >>> bool(streams.generator("faults").random() == Streams(seed=7).generator("faults").random())
@@ -26,11 +25,11 @@ class Streams:
         self.seed = int(seed)
 
     def sequence(self, name: str) -> np.random.SeedSequence:
-        """The seed of a named stream, a child of the run's: its key is the name's digest."""
+        """Return the seed sequence of a stream, whose spawn key is a hash of the name."""
         digest = sha256(name.encode()).digest()
         key = unpack_from("<4I", digest)
         return np.random.SeedSequence(self.seed, spawn_key=key)
 
     def generator(self, name: str) -> np.random.Generator:
-        """A fresh generator at the start of the named stream: ask once and keep it."""
+        """Return a new generator at the start of a stream. Keep it: another call restarts the stream."""
         return np.random.default_rng(self.sequence(name))

@@ -1,4 +1,4 @@
-"""Taints and tolerations as the entities write them: one short text each."""
+"""Parse and format the string form of taints and tolerations that entities use."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 def taint_of(text: str) -> Taint:
-    """The taint of "key=value:Effect"; value and effect may be left out. Never raises.
+    """Parse "key=value:Effect", where the value and the effect are optional. Never raises.
 
-    What follows the last colon is an effect only if Kubernetes has it, so any text is
-    a taint, and an odd one keeps pods away rather than being overlooked.
+    The part after the last colon is an effect only if Kubernetes defines it. A malformed taint therefore repels pods
+    instead of being ignored.
 
     >>> taint_of("gpu=a100:NoExecute"), taint_of("gpu")
     (Taint(key='gpu', value='a100', effect='NoExecute'), Taint(key='gpu', value='', effect='NoSchedule'))
@@ -28,9 +28,9 @@ def taint_of(text: str) -> Taint:
 
 
 def toleration_of(text: str) -> Toleration:
-    """The toleration of "key=value:Effect"; without "=" any value, without ":" any effect; "*" is any key.
+    """Parse "key=value:Effect". Omitting the value or the effect matches any, and the key "*" matches any key.
 
-    "key:NoExecute@30" tolerates for 30 seconds.
+    "key:NoExecute@30" tolerates the taint for 30 seconds.
 
     >>> toleration_of("gpu").tolerates(taint_of("gpu=a100:NoExecute"))
     True
@@ -47,29 +47,29 @@ def toleration_of(text: str) -> Toleration:
 
 
 def taint_text(taint: Taint) -> str:
-    """The text that `taint_of` reads."""
+    """Format a taint for `taint_of`."""
     return f"{taint.key}{'=' + taint.value if taint.value else ''}:{taint.effect}"
 
 
 def toleration_text(toleration: Toleration) -> str:
-    """The text that `toleration_of` reads."""
+    """Format a toleration for `toleration_of`."""
     value = "" if toleration.operator == "Exists" else f"={toleration.value}"
     effect = f":{toleration.effect}" if toleration.effect else ""
     return f"{toleration.key or '*'}{value}{effect}{'' if toleration.seconds is None else f'@{toleration.seconds}'}"
 
 
 def disliked(taints: Iterable[Taints]) -> set[Taint]:
-    """Those among them that keep pods away only if there is another node."""
+    """Return the PreferNoSchedule taints of the given nodes."""
     return {taint for one in taints for taint in one if taint.effect == "PreferNoSchedule"}
 
 
 def unwelcome(taints: Iterable[Taint], tolerations: Tolerations) -> bool:
-    """Whether one of these isn't tolerated."""
+    """Return whether any of the taints is not tolerated."""
     return any(not any(item.tolerates(taint) for item in tolerations) for taint in taints)
 
 
 def avoided(taints: Codes[Taints], tolerations: Tolerations) -> npt.NDArray[np.bool_]:
-    """bool[N]: nodes with a PreferNoSchedule taint that isn't tolerated. taints : of each node"""
+    """Return bool[N]: the nodes with a PreferNoSchedule taint that is not tolerated."""
     verdicts = [unwelcome(disliked([one]), tolerations) for one in taints.values]
     return np.array([*verdicts, False], dtype=np.bool_)[taints.codes]
 

@@ -75,7 +75,7 @@ def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
         raise InputError(f"a comparison manifest must be a JSON object; found a {type(found).__name__}")
     missing = _NEEDED - set(found)
     if missing:
-        raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; expected the manifest of a k8slab comparison")
+        raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; expected a k8slab comparison manifest")
     return found
 
 

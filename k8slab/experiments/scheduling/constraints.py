@@ -143,7 +143,7 @@ class Constraints:
             self.rows[gates] = np.flatnonzero(self._nodes.alive)
             yield gates
         if spec.node_name and self._filter(NodeName) is not None:
-            yield Constraint("node name", spec.node_name, spec.node_name, f"it did not set nodeName to {spec.node_name}")
+            yield Constraint("node name", spec.node_name, spec.node_name, f"its nodeName were not {spec.node_name}")
 
     def _about_nodes(self) -> Iterator[Constraint]:
         plugin, spec = self._filter(NodeAffinity), self._spec

@@ -319,7 +319,7 @@ class Difference:
         plugin, why = _turned_by(one, other, int(moved[0]))
         first = str(frame["pod"].iloc[0])
         text = (
-            f"{len(moved):,} of {len(one):,} pods are placed differently, starting with {first} (arrival {int(moved[0]):,}): "
+            f"{len(moved):,} of {len(one):,} pods differ, starting with {first} (arrival {int(moved[0]):,}): "
             f"{one.policy.name} put it on {_node(frame['node'].iloc[0])}, {other.policy.name} on "
             f"{_node(frame['other_node'].iloc[0])}; {why}."
         )

@@ -136,7 +136,7 @@ class WhatIf:
 
     def _repr_html_(self) -> str:
         first = next(iter(self.placements))
-        what = f"<p>{len(self)} variants; <code>moved</code> counts pods placed differently than in {escape(first)}.</p>"
+        what = f"<p>{len(self)} variants; <code>moved</code> counts pods whose node differs from {escape(first)}.</p>"
         table: str = self.frame.to_html(index=False, float_format=lambda value: f"{value:.1f}")
         return what + table
 
