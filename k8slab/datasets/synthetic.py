@@ -38,7 +38,8 @@ LARGEST_SHARE: Final = 1 / 7
 
 def synthetic_cluster(nodes: int, zones: int, seed: int) -> dict[str, Any]:
     """Return the arguments of Cluster.of for Cluster.synthetic."""
-    nodes, zones, seed = check_integer(nodes, "nodes", 1), check_integer(zones, "zones", 1), check_integer(seed, "seed", 0)
+    nodes, zones = check_integer(nodes, "nodes", 1), check_integer(zones, "zones", 1)
+    seed = check_integer(seed, "seed", 0)
     NODES.check(nodes, "Cluster.synthetic")
     shape = np.arange(nodes) % len(SHAPES)
     rng = np.random.default_rng([seed, 1])

@@ -143,7 +143,7 @@ def device_capacity(names: Sequence[str], allocatable: Ints) -> Ints:
 def tracked_devices(names: Sequence[str], allocatable: Ints) -> tuple[Ints, Ints]:
     """Return the capacity of each device, int64[N, D] with D >= 1, and each node's device size, int64[N].
 
-    The size is -1 for a node whose GPU resources do not describe one set of up to MOST_DEVICES devices.
+    The size is -1 for a node whose GPU resources do not describe one set of up to `MOST_DEVICES` devices.
     Only the node's totals limit its pods.
     """
     found = device_capacity(names, allocatable)

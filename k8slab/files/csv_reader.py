@@ -93,9 +93,9 @@ def find_header(text: str, name: str, is_heading: Callable[[str], bool]) -> Head
             break
         titles.append((number, line.strip(_SEPARATORS)))
     if best is None:
-        raise InputError(f"{name}: the file is empty; wanted a header row and at least one data row")
+        raise InputError(f"{name}: the file is empty; expected a header row and at least one data row")
     if best.end >= _MAX_HEADER_CHARACTERS:
-        raise InputError(f"{name}, line {best.line}: the line is too long for a header row; wanted a CSV table")
+        raise InputError(f"{name}, line {best.line}: the line is too long for a header row; expected a CSV table")
     return best
 
 
@@ -123,7 +123,7 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
 
     def parse(width: int) -> pd.DataFrame | None:
         if width * line_count > 20 * len(text) + 10**6:  # padding the rows would take far more memory than the text
-            raise InputError(f"{name}: some rows have {width:,} cells and most far fewer; wanted one cell per heading")
+            raise InputError(f"{name}: some rows have {width:,} cells, most far fewer; expected one cell per heading")
         texts = [at for at in range(width) if at >= len(header.cells) or not numeric(header.cells[at])]
         return _parse_cells(body, header.separator, width, texts, strip)
 

@@ -1,7 +1,7 @@
 """Format tables as CSV in which no text can run as a spreadsheet formula.
 
-A text that starts with =, +, -, @, a tab or a carriage return gets a leading apostrophe, unless it is a plain number.
-A text that already has apostrophes before such a character gets one more, so that `unescape_cell` is exact.
+A string that starts with =, +, -, @, a tab or a carriage return gets a leading apostrophe, unless it is a plain number.
+A string that already has apostrophes before such a character gets one more, so that `unescape_cell` is exact.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _ANY_FORMULA: Final = re.compile(r"\x00'*[=+\-@\t\r]")
 
 
 def escape_cell(value: Any) -> Any:
-    """Escape a text that a spreadsheet would evaluate; return any other value unchanged.
+    """Escape a string that a spreadsheet would evaluate; return any other value unchanged.
 
     >>> escape_cell("=1+1"), escape_cell("web"), escape_cell("-5")
     ("'=1+1", 'web', '-5')

@@ -251,7 +251,7 @@ def _check_destination(path: Path, *, protect_inputs: bool) -> None:
     except FileNotFoundError:
         return
     if stat.S_ISDIR(mode):
-        raise OSError("it is a folder; wanted a file's name")
+        raise OSError("it is a folder; expected a file name")
     if _descriptor(path) is None and not os.access(path, os.W_OK):
         raise OSError("it is read-only. Change its permissions, or choose another output path")
 

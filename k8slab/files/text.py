@@ -74,7 +74,7 @@ def read_bytes(source: TextSource, what: str = "text") -> bytes:
     except FileNotFoundError as error:
         raise InputError(f"{failure}: there is no such file") from error
     except IsADirectoryError as error:
-        raise InputError(f"{failure}: it is a folder; wanted a file") from error
+        raise InputError(f"{failure}: it is a folder; expected a file") from error
     except EOFError as error:
         raise InputError(f"{failure}: the gzip data is truncated. Copy or download the file again.") from error
     except (gzip.BadGzipFile, zlib.error) as error:

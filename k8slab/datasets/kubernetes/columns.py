@@ -25,7 +25,7 @@ from k8slab.domain.taints import EFFECTS
 Columns: TypeAlias = dict[str, Any]
 
 _STATE: Final = {state: code for code, state in enumerate(NODE_STATES)}
-# What the Ready condition says that isn't "True", and the taint by which kube-scheduler knows.
+# (Ready condition status, matching taint) -> node state. kube-scheduler looks only at the taint.
 _UNREADY: Final = {
     ("False", "node.kubernetes.io/not-ready"): NodeState.NOT_READY,
     ("Unknown", "node.kubernetes.io/unreachable"): NodeState.UNKNOWN,
@@ -103,7 +103,7 @@ def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Column
 
 
 def _allocatable(node: ApiObject) -> Amounts:
-    # Without it all is allocatable, as the API server fills in.
+    # The API server defaults allocatable to capacity.
     exact = node.status.quantities("capacity" if node.status.get("allocatable") is None else "allocatable")
     amounts = {resource: whole_amount(node, resource, value) for resource, value in exact.items() if counts(resource)}
     return node_gpus(node, amounts)
@@ -117,7 +117,7 @@ def _taints(node: ApiObject) -> Taints:
 
 
 def _node_state(node: ApiObject, taints: Taints) -> int:
-    """What kube-scheduler goes by: cordons and taints. A condition that no taint confirms doesn't count."""
+    """Derive the state from cordons and taints, like kube-scheduler. A condition without its taint is ignored."""
     if node.spec.flag("unschedulable"):
         return _STATE[NodeState.CORDONED]
     ready = [c.text("status") for c in node.status.items("conditions") if c.text("type") == "Ready"][:1]
@@ -126,7 +126,7 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
 
 
 def _images(nodes: list[ApiObject]) -> Codes[Images]:
-    # Nodes list the same images, each in an order of its own: read once.
+    # Nodes list the same images in different orders, so parse each image once.
     known: dict[str, Image] = {}
     listed: list[Images | None] = []
     for node in nodes:
@@ -175,7 +175,7 @@ def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
 
 
 def _schema(nodes: list[Amounts], pods: list[Said]) -> ResourceSchema:
-    """All resources that any of these has more than 0 of."""
+    """Return a schema of all resources with a nonzero amount or adjustment on any node or pod."""
     said = {id(one.request): one.request for one in pods}.values()
     found = {resource for vector in (*nodes, *said) for resource, value in vector.items() if value}
     found |= {adjustment.resource for one in pods for adjustment in one.spec.adjustments}
@@ -183,6 +183,6 @@ def _schema(nodes: list[Amounts], pods: list[Said]) -> ResourceSchema:
 
 
 def _matrix(schema: ResourceSchema, vectors: list[Amounts]) -> Ints:
-    """int64[rows, R]"""
+    """Stack amounts into int64[rows, R]."""
     rows = [[vector.get(resource, 0) for resource in schema.names] for vector in vectors]
     return np.array(rows, dtype=np.int64).reshape(len(vectors), len(schema))

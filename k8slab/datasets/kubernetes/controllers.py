@@ -29,7 +29,7 @@ _JOB_INDEX: Final = "batch.kubernetes.io/job-completion-index"
 
 @dataclass(frozen=True)
 class _Plan:
-    """A controller, its template pod, the existing pods that it keeps, and the number that it wants."""
+    """A controller, its template pod, the existing pods that it keeps, and its desired replica count."""
 
     controller: ApiObject
     template: ApiObject

@@ -129,7 +129,7 @@ class Dump:
             return
         copied = old.file_start == new.file_start and not new.has_uid and old.is_live == new.is_live
         if copied and new.kind in ("Node", "Pod"):
-            raise InputError(f"{new} stands twice. Give each {new.kind} its own name.")
+            raise InputError(f"{new} appears twice. Give each {new.kind} its own name.")
         in_workload = old.in_workload or new.in_workload
         if old.content == new.content and not copied:
             objects[new.full_name] = replace(old, in_workload=in_workload)

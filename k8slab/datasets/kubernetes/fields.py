@@ -27,7 +27,7 @@ _INSTANT: Final = re.compile(
 
 
 def is_object(value: object) -> bool:
-    """Whether this is an object of a dump; dict first, as the question is asked a million times."""
+    """Return whether a value is a mapping. The fast dict check comes first, since this runs millions of times."""
     return isinstance(value, dict) or isinstance(value, Mapping)  # noqa: SIM101
 
 
@@ -115,7 +115,7 @@ class ApiObject:
 
     @cached_property
     def full_name(self) -> str:
-        """namespace/name, or the name of what has no namespace."""
+        """namespace/name, or only the name for a cluster-scoped object."""
         return self.name if self.kind in _WITHOUT_NAMESPACE else f"{self.namespace}/{self.name}"
 
     def __str__(self) -> str:
@@ -139,7 +139,7 @@ class ApiObject:
 
     @property
     def labels(self) -> dict[str, str]:
-        """Its labels; what YAML took for a number, a truth or nothing is a text again."""
+        """The labels, with values that YAML parsed as numbers, booleans or null converted back to strings."""
         labels = self.metadata.get("labels")
         if labels is None:
             return {}
@@ -156,7 +156,7 @@ class ApiObject:
     def _label(self, key: str, value: object) -> str:
         """Return a label value that YAML did not parse as a string, as it was written."""
         if isinstance(value, Mapping | list):
-            self.metadata.fail(f"labels.{key}", value, "a text")
+            self.metadata.fail(f"labels.{key}", value, "a string")
         if value is None:
             return ""
         return str(value).lower() if isinstance(value, bool) else str(value)
@@ -164,9 +164,9 @@ class ApiObject:
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Fields:
-    """A JSON object somewhere in an object of a dump; whatever isn't as wanted is an error that says where.
+    """A JSON object within a Kubernetes object. Its accessors raise InputError with the path of an invalid field.
 
-    path : where it stands, such as "spec.containers[0]"
+    path : the location within the owner, such as "spec.containers[0]"
     """
 
     whose: ApiObject
@@ -174,15 +174,15 @@ class Fields:
     path: str
 
     def where(self, key: str) -> str:
-        """Object and path of a field, for messages."""
+        """Return the object name and field path, for messages."""
         return f"{self.whose}: {self.path.removeprefix('.')}.{key}" if self.path else f"{self.whose}: {key}"
 
     def get(self, key: str) -> Any:
-        """A value as it is, None where there is none."""
+        """Return the raw value, or None if it is missing."""
         return self.content.get(key)
 
     def child(self, key: str) -> Fields | None:
-        """The object under a key, None where there is none."""
+        """Return a nested object, or None if it is missing."""
         value = self.content.get(key)
         if value is None:
             return None
@@ -191,14 +191,14 @@ class Fields:
         return Fields(self.whose, value, f"{self.path}.{key}")
 
     def inside(self, *keys: str) -> Fields:
-        """The object under these keys, an empty one where there is none."""
+        """Return the object at a path of keys, or an empty one if it is missing."""
         here = self
         for key in keys:
             here = here.child(key) or Fields(self.whose, {}, f"{here.path}.{key}")
         return here
 
     def items(self, key: str) -> list[Fields]:
-        """Each object of a list of objects."""
+        """Return a list of objects."""
         found = self._list(key)
         for number, item in enumerate(found):
             if not is_object(item):
@@ -206,92 +206,92 @@ class Fields:
         return [Fields(self.whose, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(found)]
 
     def texts(self, key: str) -> tuple[str, ...]:
-        """A list of texts."""
+        """Return a list of strings."""
         found = self._list(key)
         for number, item in enumerate(found):
             if not isinstance(item, str):
-                self.fail(f"{key}[{number}]", item, "a text")
+                self.fail(f"{key}[{number}]", item, "a string")
         return tuple(found)
 
     def text(self, key: str) -> str:
-        """A text, "" where there is none."""
+        """Return a string, or "" if it is missing."""
         value = self.content.get(key)
         if value is not None and not isinstance(value, str):
-            self.fail(key, value, "a text")
+            self.fail(key, value, "a string")
         return value or ""
 
     def named(self, key: str) -> str:
-        """A text that must be there."""
+        """Return a required non-empty string."""
         found = self.text(key)
         if not (found or UNVALIDATED.get()):
-            self.fail(key, self.content.get(key), "a text")
+            self.fail(key, self.content.get(key), "a string")
         return found
 
     def choice(self, key: str, options: tuple[str, ...], default: str | None = None) -> str:
-        """One of these texts; without a default it must be there."""
+        """Return one of `options`. The field is required unless it has a default."""
         value = self.text(key) or default
         if value is None or not (value in options or value == default or UNVALIDATED.get()):
             self.fail(key, self.content.get(key), f"one of {', '.join(options)}")
         return value
 
     def whole(self, key: str, least: int, most: int, default: int | None = None) -> int:
-        """A whole number in a range; without a default it must be there."""
+        """Return an integer within inclusive bounds. The field is required unless it has a default."""
         value = self.content.get(key)
         if value is None and default is not None:
             return default
         return whole_of(value, self.where(key), least, most)
 
     def flag(self, key: str) -> bool:
-        """True or false, which a missing one is."""
+        """Return a boolean, or False if it is missing."""
         value = self.content.get(key)
         if value is not None and not isinstance(value, bool):
             self.fail(key, value, "true or false")
         return bool(value)
 
     def pairs(self, key: str) -> dict[str, str] | None:
-        """Texts by text, None where there is no such object."""
+        """Return a mapping of strings, or None if it is missing."""
         found = self.child(key)
         if found is None:
             return None
         for name, value in found.content.items():
             if not isinstance(value, str):
-                found.fail(name, value, "a text")
+                found.fail(name, value, "a string")
         return dict(found.content)
 
     def quantities(self, key: str) -> Exact:
-        """The exact quantities of a resource list."""
+        """Return the exact quantities of a resource list."""
         found = self.inside(key)
         return {resource: found.quantity(resource) for resource in found.content}
 
     def quantity(self, key: str) -> Fraction:
-        """One quantity, exact; beyond int64 a binary one is as much as int64 holds, as in Kubernetes."""
+        """Return an exact quantity. As in Kubernetes, one with a binary suffix is clamped to the int64 maximum."""
         value, where = self.content.get(key), self.where(key)
         if not isinstance(key, str):
             raise InputError(f"{where}: the resource name is not a string")
         try:
-            exact = parse_quantity(value, where)  # type: ignore[arg-type]  # whatever the dump says
+            exact = parse_quantity(value, where)  # type: ignore[arg-type]  # the input may have any type
         except QuantityError:
             if describe(value) != repr(value) and not _NUMBER_AND_UNIT.fullmatch(str(value)):
-                raise QuantityError(f'{where} is {describe(value)}; wanted a quantity such as "500m"') from None
+                raise QuantityError(f'{where} is {describe(value)}; expected a quantity such as "500m"') from None
             if not isinstance(value, str) or not _BINARY.fullmatch(value):
                 raise
             exact = Fraction(_LARGEST)
         if exact < 0:
-            raise InputError(f"{where} is {value!r}; wanted 0 or more")
+            raise InputError(f"{where} is {value!r}; expected 0 or more")
         return exact
 
     def instant(self, key: str) -> int | None:
-        """Nanoseconds since 1970 of a time, None where there is none."""
+        """Return a timestamp in nanoseconds since the Unix epoch, or None if it is missing."""
         value = self.content.get(key)
         if value is None:
             return None
-        instant = to_ns(value) if isinstance(value, datetime) else _instant(value)  # YAML knows times
+        instant = to_ns(value) if isinstance(value, datetime) else _instant(value)  # YAML may parse timestamps
         if instant is None or not -_LARGEST < instant < _LARGEST:
             self.fail(key, value, "a time such as 2026-01-31T12:00:00Z, from 1678 to 2262")
         return instant
 
     def fail(self, key: str, found: object, wanted: str) -> Never:
-        """Raises the InputError of one field."""
+        """Raise InputError for an invalid field."""
         refuse(self.where(key), found, wanted)
 
     def _list(self, key: str) -> list[Any]:

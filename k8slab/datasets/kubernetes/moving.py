@@ -1,4 +1,4 @@
-"""What a dump says of whether pods may be moved and nodes go: volumes, service class, autoscalers' annotations."""
+"""Read the properties that restrict pod eviction and node removal: local volumes, QoS class and annotations."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _ANNOTATIONS: Final = {
     "Pod": (SAFE_TO_EVICT, DO_NOT_DISRUPT, DELETION_COST),
     "Node": (SCALE_DOWN_DISABLED, DO_NOT_DISRUPT),
 }
-# Names of local volumes, joined by commas, that may be lost: they keep no pod where it is.
+# A comma-separated list of local volumes that do not block eviction.
 _EXPENDABLE: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 
 
 def moving_labels(one: ApiObject) -> dict[str, str]:
-    """As labels, for a pod or node that they concern; nothing for all others."""
+    """Return the disruption-related properties of a pod or node as labels."""
     notes = one.metadata.child("annotations") if one.metadata.get("annotations") else None
     said = {key: notes.get(key) for key in _ANNOTATIONS[one.kind]} if notes is not None else {}
     found = {key: str(value).lower() for key, value in said.items() if value is not None}
@@ -44,7 +44,7 @@ def moving_labels(one: ApiObject) -> dict[str, str]:
 
 
 def _is_local(volume: Any) -> bool:
-    """Whether it lies on the node's disk; what is held in memory is lost with any restart."""
+    """Return whether a volume is on the node's disk. In-memory volumes do not count: any restart loses them."""
     if not isinstance(volume, dict):
         return False
     scratch = volume.get("emptyDir")

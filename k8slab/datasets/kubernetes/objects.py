@@ -1,4 +1,4 @@
-"""What else of a dump scheduling depends on: namespaces, services, controllers, disruption budgets."""
+"""Read the other objects that affect scheduling: namespaces, services, controllers and disruption budgets."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _INT32: Final = 2**31 - 1
 
 
 def api_objects(dump: Dump) -> ApiObjects:
-    """Raises InputError with kind, namespace/name and field of what an API server would refuse."""
+    """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid one."""
     return ApiObjects(
         namespaces={one.name: one.labels for one in dump.of("Namespace")},
         services=tuple(Service(one.namespace, one.name, _labels_alone(one)) for one in dump.of("Service")),
@@ -63,6 +63,6 @@ def _selector(one: ApiObject) -> Selector | None:
 
 
 def _labels_alone(one: ApiObject) -> Selector | None:
-    """A selector from before there were any but labels and their values."""
+    """Parse an equality-based selector, as used by Services and ReplicationControllers."""
     found = one.spec.get("selector")
     return None if found is None else equality_of(found, one.spec.where("selector"))

@@ -97,7 +97,7 @@ def cluster_columns(source: Source) -> Columns:
 def workload_columns(source: Source, which: Which, scheduler: str | Collection[str] | None) -> Columns:
     """Return the columns for Workload.from_kubernetes."""
     if which not in _WHICH:
-        raise InputError(f'which={which!r}: wanted "pending", "all" or "given"')
+        raise InputError(f'which={which!r}: expected "pending", "all" or "given"')
     dump, what = Dump.read(source), _WHICH[which]
     nodes = node_table(dump.of("Node") if dump.of("DaemonSet") else [])
     all_pods = resolve_pods(dump, nodes)
@@ -132,7 +132,7 @@ def count_pods(pods: Iterable[ApiObject]) -> int:
 
 def refuse_without_nodes(dump: Dump) -> Never:
     """Raise the error for a cluster input that has no nodes."""
-    raise InputError(f"{dump.origin}: no nodes in it ({dump.found()}); wanted `kubectl get nodes,pods -A -o json`")
+    raise InputError(f"{dump.origin}: no nodes in it ({dump.found()}); expected `kubectl get nodes,pods -A -o json`")
 
 
 def refuse_without_pods(dump: Dump, what: str, remedy: str = "") -> Never:
@@ -143,4 +143,4 @@ def refuse_without_pods(dump: Dump, what: str, remedy: str = "") -> Never:
 
 def _passed_over(*counts: tuple[int, str, str]) -> str:
     text = ", ".join(counted(count, what) + where for count, what, where in counts if count)
-    return f"; passed over {text}" if text else ""
+    return f"; skipped {text}" if text else ""

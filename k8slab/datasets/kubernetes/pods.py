@@ -1,4 +1,4 @@
-"""What a dump's pods ask and say about where they may run."""
+"""Read the requests and scheduling constraints of Pod objects."""
 
 from __future__ import annotations
 
@@ -47,60 +47,60 @@ _STAYS, _DELETED, _PREEMPTED = range(len(LEAVING))
 
 
 def node_of(pod: ApiObject) -> str:
-    """The node that a pod is bound to, "" for none."""
+    """Return the node to which a pod is bound, or ""."""
     return pod.spec.text("nodeName")
 
 
 def is_finished(pod: ApiObject) -> bool:
-    """Whether a pod has come to its end, and doesn't exist for a scheduler."""
+    """Return whether a pod has succeeded or failed, so that the scheduler ignores it."""
     return pod.status.get("phase") in _FINISHED
 
 
 def waits(pod: ApiObject) -> bool:
-    """Whether a pod waits for a node: has none, isn't finished, being deleted or held back by a gate."""
+    """Return whether a pod is ready to be scheduled: not bound, finished, terminating or gated."""
     held = pod.metadata.get("deletionTimestamp") or pod.spec.get("schedulingGates")
     return not (is_finished(pod) or node_of(pod) or held)
 
 
 def scheduler_of(pod: ApiObject) -> str:
-    """The name of the scheduler that is to place a pod; all others leave it alone."""
+    """Return the name of the scheduler that is responsible for a pod."""
     return pod.spec.text("schedulerName") or DEFAULT_SCHEDULER
 
 
 def nominated_node(pod: ApiObject) -> str:
-    """The node that a pod without one was promised, "" for none."""
+    """Return the nominated node of a pending pod, or ""."""
     return "" if is_finished(pod) or node_of(pod) else pod.status.text("nominatedNodeName")
 
 
 def priority(pod: ApiObject) -> int:
-    """A pod's priority, 0 where it has none."""
+    """Return a pod's priority, or 0 if it is not set."""
     found = pod.spec.get("priority")
     if found is None:
         return 0
     if isinstance(found, bool) or not isinstance(found, int) or not -(2**31) <= found <= _INT32:
-        pod.spec.fail("priority", found, "a whole number of 32 bits")
+        pod.spec.fail("priority", found, "a 32-bit integer")
     return int(found)
 
 
 def leaving(pod: ApiObject) -> int:
-    """The code into LEAVING of a pod."""
+    """Return whether and why a pod is terminating, as an index into `LEAVING`."""
     if not pod.metadata.get("deletionTimestamp"):
         return _STAYS
-    # Only the first of these conditions is looked at, as kube-scheduler does.
+    # Like kube-scheduler, use only the first such condition.
     targets = [c for c in pod.status.items("conditions") if c.text("type") == "DisruptionTarget"]
     preempted = targets and (targets[0].text("status"), targets[0].text("reason")) == ("True", "PreemptionByScheduler")
     return _PREEMPTED if preempted else _DELETED
 
 
 def started_ns(pod: ApiObject) -> int:
-    """When a pod began to run."""
+    """Return a pod's start time in nanoseconds, or NOT_STARTED."""
     instant = pod.status.instant("startTime")
     return NOT_STARTED if instant is None else instant
 
 
 @dataclass(frozen=True)
 class Said:
-    """What one pod asks and says."""
+    """The parsed requests, constraints and tolerations of one pod."""
 
     request: Amounts
     spec: PodSpec
@@ -108,10 +108,10 @@ class Said:
 
 
 class PodReader:
-    """Reads pods; what many say in the same words, as a controller's pods do, is read once.
+    """Parses pods, with caches for the fields that many pods share, such as those of one controller.
 
-    bound     : they are on their nodes: the request is what they take there, not what they need to get in
-    keep_node : spec.nodeName is a wish like any other
+    bound : the pods run on nodes, so read the resources that they hold instead of those needed for admission
+    keep_node : treat spec.nodeName as a scheduling constraint
     """
 
     def __init__(self, *, bound: bool = False, keep_node: bool = False) -> None:
@@ -122,7 +122,7 @@ class PodReader:
         self._tolerations: dict[str, Tolerations] = {}
 
     def read(self, pod: ApiObject) -> Said:
-        """Raises InputError with kind, namespace/name and field of what an API server would refuse."""
+        """Parse a pod. Raises InputError, naming object and field, for values that an API server would reject."""
         containers = pod.spec.items("containers"), pod.spec.items("initContainers")
         request, adjustments = _once(self._requests, _asked(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
@@ -142,13 +142,13 @@ class PodReader:
 def template_spec(
     kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any], requests: Container[str]
 ) -> PodSpec:
-    """What a template's pods say about where they may run, of a manifest's words.
+    """Parse the scheduling constraints of a pod template in manifest syntax.
 
-    metadata : name, namespace and labels of the workload's pods
-    spec     : of a manifest's pod spec what TEMPLATE_KEYS names
-    requests : the resources of which it names a request
+    metadata : the name, namespace and labels of the workload's pods
+    spec : the fields of a pod spec that are listed in TEMPLATE_KEYS
+    requests : the resources that the template requests explicitly
 
-    Raises InputError with kind, namespace/name and field of what an API server would refuse.
+    Raises InputError, naming object and field, for values that an API server would reject.
     """
     for key in spec:
         if key not in TEMPLATE_KEYS:
@@ -164,7 +164,7 @@ def _once(known: dict[str, T], worded: str, read: Callable[[], T]) -> T:
 
 
 def _asked(pod: ApiObject, *containers: list[Fields]) -> str:
-    """All that a pod's request depends on, in one text. Its volumes' names, unique to each pod, do not belong to it."""
+    """Return a cache key of all fields that determine a pod's request. It omits per-pod fields such as volume names."""
     statuses = pod.status.items("containerStatuses"), pod.status.items("initContainerStatuses")
     parts = (
         [[(c.get("name"), c.get("restartPolicy"), c.get("resources")) for c in some] for some in containers],
@@ -175,7 +175,7 @@ def _asked(pod: ApiObject, *containers: list[Fields]) -> str:
 
 
 def _worded(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:
-    """All that the rest of a pod's spec depends on."""
+    """Return a cache key of all fields that determine the rest of a pod's spec."""
     fields = ("nodeSelector", "affinity", "topologySpreadConstraints", "schedulingGates", "preemptionPolicy")
     return (
         [pod.spec.get(field) for field in fields],
@@ -190,7 +190,7 @@ def _worded(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[An
 
 
 def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *, is_new: bool = False) -> PodSpec:
-    """is_new : no API server has seen the pod, which would have folded label keys into selectors"""
+    """Build a PodSpec. `is_new` means that no API server has merged the pod's label keys into its selectors."""
     affinity = pod.spec.inside("affinity")
     node, near, far = (affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity"))
     return PodSpec(
@@ -226,7 +226,7 @@ def _preferred_pods(pods: Fields, is_new: bool) -> Iterator[tuple[int, PodTerm]]
 
 def _pod_term(term: Fields, is_new: bool) -> PodTerm:
     selector = _selector(term, "labelSelector")
-    # Of a pod that an API server has seen these keys aren't looked at: they are in the selector already.
+    # For a live pod, the API server has already merged these keys into the selector.
     if is_new and selector is not None:
         selector = (*selector, *_folded(term, "matchLabelKeys", "In"), *_folded(term, "mismatchLabelKeys", "NotIn"))
     namespaces, among = term.texts("namespaces"), _selector(term, "namespaceSelector")
@@ -250,12 +250,12 @@ def _spread(fields: Fields) -> SpreadConstraint:
     constraint = spread_constraint_of(fields.content, f"{fields.whose}: {fields.path}")
     if constraint.selector is None:
         return constraint
-    # The API server may have folded them in before.
+    # The API server may have merged them already.
     return replace(constraint, selector=tuple(dict.fromkeys((*constraint.selector, *folded))))
 
 
 def _folded(fields: Fields, key: str, operator: str) -> Selector:
-    """What label keys ask of others: the pod's own value, or another; nothing by a label that the pod lacks."""
+    """Convert label keys to requirements on the pod's own values. Keys that the pod lacks are ignored."""
     labels = fields.whose.labels
     return tuple(Requirement(name, operator, (labels[name],)) for name in fields.texts(key) if name in labels)
 
@@ -280,7 +280,7 @@ def _host_ports(pod: ApiObject) -> Iterator[HostPort]:
 def _images(pod: ApiObject) -> tuple[str, ...]:
     containers = [*pod.spec.items("initContainers"), *pod.spec.items("containers")]
     images = tuple(container.text("image") for container in containers)
-    return images if any(images) else ()  # without any image none is anywhere: nothing is said
+    return images if any(images) else ()  # normalize, so that a pod without images has the default spec
 
 
 def owner_of(pod: ApiObject) -> Owner | None:
@@ -298,9 +298,9 @@ def _tolerations(pod: ApiObject) -> Tolerations:
             t.choice("operator", ("Equal", "Exists"), "Equal"),
             t.text("value"),
             t.choice("effect", EFFECTS, ""),
-            # Negative is none at all.
+            # A negative value means 0.
             None if t.get("tolerationSeconds") is None else max(0, t.whole("tolerationSeconds", -(2**63), 2**63 - 1)),
         )
         for t in pod.spec.items("tolerations")
-        if t.get("operator") not in ("Lt", "Gt")  # alpha, compare numbers: nothing here is tolerated by them
+        if t.get("operator") not in ("Lt", "Gt")  # these alpha operators are not modeled and tolerate nothing
     )

@@ -1,8 +1,8 @@
-"""What a pod counts as asking: kube-scheduler's request vectors, which differ by where they are used.
+"""Compute a pod's resource requests as kube-scheduler does, which uses different vectors in different places.
 
-A pod asks the larger of its running containers (sidecars among them) and its init containers'
-peak, pod-level requests come instead, overhead on top; exact sums, rounded up once.
-Before that, the API server rounds each quantity of a new pod up to a thousandth.
+The request is the larger of the sum over running containers (including sidecars) and the peak of the init containers.
+Pod-level requests replace it, and the overhead is added. Sums are exact and rounded up once. Before that, the API
+server rounds each quantity of a new pod up to a thousandth.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from k8slab.units import amount
 Amounts: TypeAlias = dict[str, int]
 
 _LIMIT: Final = 2**63
-# What a container is taken to ask that doesn't say.
+# kube-scheduler's defaults for a container without a request.
 _ASSUMED: Final[Exact] = {CPU: Fraction(100, 1000), MEMORY: Fraction(200 * 2**20)}
 
 
 def pod_request(pod: ApiObject, *, bound: bool) -> Amounts:
-    """What a pod needs room for, or takes on its node, by resource, in exact integers.
+    """Return a pod's request by resource, in exact integers.
 
-    bound : the pod is on a node, where the resources that the kubelet reports count too (in-place resize)
+    bound : also count the resources that the kubelet reports, which differ during an in-place resize
     """
     return _rounded(pod, pod_total(pod, reported=bound)) | {PODS: 1}
 
 
 def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
-    """Where a pod counts for other amounts than `request`, by resource."""
+    """Return the offsets from `request` that apply in node accounting and scoring."""
     held = pod_total(pod, reported=True)
-    # A slip of v1.34: the pod's own level is passed over in this one vector.
+    # A quirk of v1.34: this one vector ignores pod-level resources.
     scored = _rounded(pod, pod_total(pod, assumed=_ASSUMED, pod_level=False))
-    # With requests of its own, a pod counts for an assumed amount only of what nobody names at all.
+    # With pod-level requests, a default applies only to resources that neither the pod nor a container requests.
     left = {resource: least for resource, least in _ASSUMED.items() if resource not in held}
     nonzero = _rounded(pod, pod_total(pod, reported=True, assumed=left if _pod_level(pod) else _ASSUMED))
     taken = _rounded(pod, held)
@@ -57,17 +57,17 @@ def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
 
 
 def assumed(named: Container[str]) -> tuple[Adjustment, ...]:
-    """How a pod of one container counts beside its request, of which it names these resources."""
+    """Return the adjustments of a single-container pod that requests only the named resources."""
     missing = {name: amount(name, least) for name, least in _ASSUMED.items() if name not in named}
     return tuple(Adjustment(name, nonzero=missing[name], scored=missing[name]) for name in sorted(missing))
 
 
 def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None = None, pod_level: bool = True) -> Exact:
-    """A pod's exact request vector.
+    """Return a pod's exact request vector.
 
-    reported  : with the resources that the kubelet reports
-    assumed   : what a container asks of a resource that it doesn't name
-    pod_level : the pod's own requests come instead of its containers'
+    reported : include the resources that the kubelet reports
+    defaults : the request of a container for a resource that it does not specify
+    pod_level : let pod-level requests replace those of the containers
     """
     statuses = _reported(pod) if reported else {}
     infeasible = reported and resize_is_infeasible(pod)
@@ -77,7 +77,7 @@ def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None =
     sidecars: Exact = {}
     peak: Exact = {}
     for container in pod.spec.items("initContainers"):
-        if is_sidecar(container):  # goes on beside all that follows
+        if is_sidecar(container):  # keeps running alongside all later containers
             request = _container_request(container, statuses, infeasible, assumed)
             _add(total, request)
             _add(sidecars, request)
@@ -94,7 +94,7 @@ def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None =
 
 
 def counts(resource: str) -> bool:
-    """Whether kube-scheduler counts a resource of this name at all."""
+    """Return whether kube-scheduler tracks a resource of this name."""
     return (
         resource in (CPU, MEMORY, PODS, "ephemeral-storage")
         or resource.startswith(("hugepages-", "attachable-volumes-"))
@@ -104,20 +104,20 @@ def counts(resource: str) -> bool:
 
 
 def whole_amount(whose: ApiObject, resource: str, exact: Fraction) -> int:
-    """The integer of an amount, rounded up."""
+    """Convert an exact amount to an integer, rounding up."""
     number = amount(resource, exact)
     if number >= _LIMIT:
-        raise InputError(f"{whose}: {number:,} of {resource}; wanted less than 2^63")
+        raise InputError(f"{whose}: {number:,} of {resource}; expected less than 2^63")
     return number
 
 
 def is_sidecar(container: Fields) -> bool:
-    """Whether an init container runs on beside the others."""
+    """Return whether an init container is a sidecar."""
     return container.text("restartPolicy") == "Always"
 
 
 def resize_is_infeasible(pod: ApiObject) -> bool:
-    """Whether the kubelet says that it can't give what the pod now asks."""
+    """Return whether the kubelet reports the pod's resize as infeasible."""
     pending = [c for c in pod.status.items("conditions") if c.text("type") == "PodResizePending"]
     return bool(pending) and pending[0].text("reason") == "Infeasible"
 
@@ -136,16 +136,16 @@ def _container_request(
 
 
 def _reported(pod: ApiObject) -> dict[str, Fields]:
-    """The statuses that report resources, by container."""
+    """Return the container statuses that report resources, by container name."""
     statuses = pod.status.items("containerStatuses") + pod.status.items("initContainerStatuses")
     by_name = {status.text("name"): status for status in statuses}
     return {name: status for name, status in by_name.items() if status.get("resources") is not None}
 
 
 def effective_requests(resources: Fields, named: Container[str] = ()) -> Exact:
-    """The requests, and the limits of what has none: the API server fills them in so, a manifest leaves them out.
+    """Return the requests, defaulting missing ones to their limits as the API server does.
 
-    named : resources whose limits don't count
+    excluded : the resources whose limits are not used as defaults
     """
     asked, limits = resources.quantities("requests"), resources.inside("limits")
     asked |= {r: limits.quantity(r) for r in limits.content if r not in asked and r not in named}
@@ -160,7 +160,7 @@ def as_stored(pod: ApiObject, amounts: Exact) -> Exact:
 
 
 def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> Exact:
-    """containers : the resources that they ask, by which a missing request goes, not by the pod's limit"""
+    """Return the pod-level requests. The pod's limit is no default for cpu or memory that `containers` lists."""
     asked = effective_requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
     return {r: value for r, value in asked.items() if r in (CPU, MEMORY) or r.startswith("hugepages-")}
 

@@ -19,7 +19,7 @@ _SCHEDULED_VOLUMES: Final = frozenset({
 
 
 def pending_pods(pods: list[ApiObject], schedulers: Collection[str], report: Report) -> list[ApiObject]:
-    """Return the workload's pods that wait for one of the schedulers, in arrival order."""
+    """Return the workload's pending pods that belong to one of the schedulers, in arrival order."""
     pending = []
     for pod in pods:
         if is_finished(pod):

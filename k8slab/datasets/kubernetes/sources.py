@@ -65,7 +65,7 @@ def read_source(source: Any, report: Report) -> Iterator[tuple[str, Iterable[Ite
     documents = _flatten(_parse(source, origin) if is_path or hasattr(source, "read") else [source])
     if documents and not any(map(_is_manifest, documents)):
         raise InputError(
-            f"{origin}: no Kubernetes object with a kind; wanted manifests, or `kubectl get nodes,pods -A -o json`"
+            f"{origin}: no Kubernetes object with a kind; expected manifests, or `kubectl get nodes,pods -A -o json`"
         )
     yield origin, _items(documents, origin, report)
 
@@ -97,7 +97,7 @@ def _unreadable(error: OSError) -> Never:
 
 
 def _check_kustomization(path: Path, origin: str) -> None:
-    """Refuse a folder with patches, which would be mistaken for complete objects."""
+    """Reject a folder with patches, which would be mistaken for complete objects."""
     for document in _parse(path, origin):
         if is_object(document) and (document.get("patches") or document.get("patchesStrategicMerge")):
             raise InputError(f"{origin} has patches. Render it first: kubectl kustomize {path.parent} > rendered.yaml")
@@ -142,22 +142,22 @@ def _items(documents: list[Any], origin: str, report: Report) -> Iterator[Item]:
 def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str = "") -> Iterator[Item]:
     """Yield an object, or the items of a list. `kind` and `version` apply if the object has no kind."""
     if not is_object(content):
-        raise InputError(f"{origin}: {where} is {type(content).__name__}; wanted an object")
+        raise InputError(f"{origin}: {where} is {type(content).__name__}; expected an object")
     if content.get("kind"):
         kind, version = content["kind"], content.get("apiVersion") or ""
     if not kind or not isinstance(kind, str):
         refuse(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
     if not isinstance(version, str):
         refuse(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
-    # A custom kind such as AllowList is no list.
+    # A custom kind such as AllowList is not a list.
     if not kind.endswith("List") or ("items" not in content and "." in version):
         yield Item(kind, version, content)
         return
     items, paging = content.get("items"), content.get("metadata")
     if "items" not in content or not isinstance(items, list | None):
-        raise InputError(f"{origin}: {kind}.items is {type(items).__name__}; wanted a list")
+        raise InputError(f"{origin}: {kind}.items is {type(items).__name__}; expected a list")
     if is_object(paging) and paging.get("continue"):
         more = count if isinstance(count := paging.get("remainingItemCount"), int) else "an unknown number of"
-        raise InputError(f"{origin}: {kind} is one page, {more} objects are on the next; wanted the whole list")
+        raise InputError(f"{origin}: {kind} is one page, {more} objects are on the next; expected the whole list")
     for number, item in enumerate(items or ()):
         yield from _unpack(item, origin, f"{kind}.items[{number}]", kind.removesuffix("List"), version)

@@ -1,4 +1,4 @@
-"""Create pods from a controller's template, and tell whether existing pods match it."""
+"""Create pods from a controller's template, and check whether existing pods match it."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def pin_to_node(pod: ApiObject, node: str) -> ApiObject:
 
 
 def target_node(pod: ApiObject) -> str:
-    """Return the node that a daemon pod runs on or waits for; "" if it has none."""
+    """Return the node that a daemon pod runs on or is pinned to; "" if it has none."""
     if node_of(pod):
         return node_of(pod)
     terms = pod.spec.inside("affinity", "nodeAffinity", _REQUIRED).items("nodeSelectorTerms")

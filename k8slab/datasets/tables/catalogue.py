@@ -1,4 +1,4 @@
-"""Read a table of instance types into rows of plain texts."""
+"""Read a table of instance types into rows of plain strings."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def read_table(source: TextSource, layout: Layout, what: str) -> Table:
     if name.lower().endswith(_WORKBOOK_SUFFIXES) or content.startswith(_WORKBOOK_MAGIC):
         raise InputError(f"{name}: workbooks (.xlsx, .xls, .ods) and zip files are not read. Save the sheet as CSV.")
     if isinstance(source, str | PathLike) and not _TABLE_NAME.fullmatch(name):
-        raise InputError(f"{name!r}: wanted a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt)")
+        raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt)")
     try:
         if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
             return _parse_parquet(content, layout, name, what)
@@ -104,14 +104,14 @@ def save_table(frame: pd.DataFrame, path: str | PathLike[str], what: str) -> Non
 
 
 def encode_table(frame: pd.DataFrame, name: str, stamp: Stamp) -> bytes:
-    """Return a stamped table in the format that the file name asks for."""
+    """Return a stamped table in the format that the file name implies."""
     frame = frame.copy(deep=False)
     if name.lower().endswith(".parquet"):
         _require_pyarrow(name)
         frame.attrs = {STAMP_KEY: str(stamp)}
         return bytes(frame.to_parquet(index=False))
     if not name.lower().endswith((".csv", ".csv.gz")):
-        raise InputError(f"{name!r}: wanted a name that ends in .csv, .csv.gz or .parquet")
+        raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet")
     for column in filter(_holds_labels, frame.columns):
         if "" in frame[column].cat.categories:
             frame[column] = frame[column].cat.rename_categories({"": _EMPTY_LABEL})

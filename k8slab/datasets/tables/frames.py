@@ -1,4 +1,4 @@
-"""Clusters and workloads as pandas frames, both ways.
+"""Convert clusters and workloads to and from pandas frames.
 
 The readers take the class to build as an argument, because `Cluster` and `Workload` import this module.
 """
@@ -128,7 +128,7 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
 def _foreign_resource(column: str, reader: FrameReader) -> str:
     resource = resource_named_by(column)
     if resource is None:
-        raise InputError(f"{reader.origin}: column {column!r} names no resource; wanted such as 'foreign:cpu_milli'")
+        raise InputError(f"{reader.origin}: column {column!r} names no resource; try 'foreign:cpu_milli'")
     return resource
 
 
@@ -197,7 +197,7 @@ def _name_column(names: Names) -> pd.Series[Any]:
 
 
 def _category(column: Codes[str], missing: str | None = None) -> pd.Categorical:
-    """A categorical of the column; `missing` stands where a row has no value."""
+    """Convert a column to a categorical, with `missing` for rows that have no value."""
     import pandas as pd
 
     codes, values = column.codes, list(column.values)

@@ -117,7 +117,7 @@ class Layout:
                 second, first = sorted((headings[position], headings[others[0][1]]))
                 if first == second:
                     raise InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
-                raise InputError(f"{origin}: it has both {first!r} and {second!r}; wanted one of them")
+                raise InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
             chosen[position] = column
         return dict(sorted(chosen.items()))
 

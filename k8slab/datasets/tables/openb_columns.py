@@ -19,9 +19,9 @@ PODS_PER_NODE: Final = 250
 def read_gpu_requests(reader: FrameReader) -> Ints:
     """Return each pod's request in milli-GPU: num_gpu times gpu_milli."""
     gpus, milli = reader.amounts("num_gpu", 0), reader.amounts("gpu_milli", 0)
-    _refuse(reader, "gpu_milli", milli, milli > 1000, "milli of each GPU, 1000 or less")
+    _refuse(reader, "gpu_milli", milli, milli > 1000, "milli-GPU per device, 1000 or less")
     _refuse(reader, "num_gpu", gpus, gpus > 2**20, "a number of GPUs")
-    _refuse(reader, "num_gpu", gpus, (gpus > 0) & (milli == 0), "0, or milli of each GPU in gpu_milli")
+    _refuse(reader, "num_gpu", gpus, (gpus > 0) & (milli == 0), "0, or milli-GPU per device in gpu_milli")
     _refuse(reader, "gpu_milli", milli, (gpus > 1) & (milli < 1000), "1000: a pod with several GPUs takes them whole")
     return gpus * milli
 

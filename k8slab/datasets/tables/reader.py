@@ -52,7 +52,7 @@ class FrameReader:
         if COUNT in self:
             self._repeat_rows()
         if not self._names:
-            raise InputError(f"{self.origin}: it has no rows; wanted at least one {self.what}")
+            raise InputError(f"{self.origin}: it has no rows; expected at least one {self.what}")
         self.names = Names(self._names)
 
     def __contains__(self, column: str) -> bool:
@@ -132,7 +132,7 @@ class FrameReader:
         return by_row
 
     def texts(self, column: str) -> Codes[str]:
-        """A column of texts, interned; -1 where missing."""
+        """Return a dictionary-encoded column of strings, with code -1 for missing cells."""
         import pandas as pd
 
         codes, values = pd.factorize(self._column(column))
@@ -140,7 +140,7 @@ class FrameReader:
         return Codes.of(written.to_array()) if len(set(written.values)) < len(written.values) else written
 
     def parsed(self, column: str, parse: Callable[[str], Any], wanted: str) -> Codes[Any]:
-        """A column of texts that `parse` understands (ValueError if not); a missing one is parsed as ""."""
+        """Return a column converted by `parse`, which raises ValueError for invalid text. Missing cells parse as ""."""
         texts = self.texts(column)
         values = []
         for code, text in enumerate(texts.values):
@@ -153,14 +153,14 @@ class FrameReader:
         return Codes(renumbered[texts.codes], tuple(index))
 
     def values_of(self, column: str, kind: Any, wanted: str, nothing: object) -> Codes[Any]:
-        """A column of JSON texts as values of a type; -1 where missing or `nothing`."""
+        """Parse a column of JSON as type `kind`. Missing cells and values equal to `default` get code -1."""
         found = self.parsed(column, lambda text: from_json(kind, text) if text else nothing, wanted)
         index: dict[Any, int] = {}
         number = [-1 if value == nothing else index.setdefault(value, len(index)) for value in found.values]
         return Codes(np.array([*number, -1], dtype=np.int32)[found.codes], tuple(index))
 
     def instants(self, column: str) -> Ints:
-        """int64[rows] of nanoseconds since 1970, which are more than a float holds; a missing one is NOT_STARTED."""
+        """Return int64[rows] of epoch nanoseconds, parsed without float rounding. Missing cells are NOT_STARTED."""
         series = self._column(column)
         if series.dtype == np.int64:
             return np.asarray(series, dtype=np.int64)
@@ -175,7 +175,7 @@ class FrameReader:
         return by_row
 
     def spans(self, column: str) -> Ints:
-        """int64[rows] of nanoseconds, 0 or more; a missing one is NEVER."""
+        """Return int64[rows] of non-negative durations in nanoseconds. Missing cells are NEVER."""
         found = self.instants(column)
         if (found < 0).any():
             row = int(np.argmax(found < 0))
@@ -183,12 +183,12 @@ class FrameReader:
         return found
 
     def spans_of_seconds(self, column: str) -> Ints:
-        """int64[rows] of nanoseconds from a column of whole seconds; a missing one is NEVER."""
+        """Convert a column of whole seconds to int64[rows] of nanoseconds. Missing cells are NEVER."""
         missing = self._column(column).isna().to_numpy()
         return np.where(missing, NEVER, self.integers(column, 0, 2**33) * SECOND_NS)
 
     def integers(self, column: str, least: int, most: int) -> Ints:
-        """int64[rows] of whole numbers in a range; a missing one is 0."""
+        """Return int64[rows] of integers within inclusive bounds. Missing cells are 0."""
         return self._whole_numbers(column, least, most, 0, f"a whole number from {least:,} to {most:,}")
 
     def _whole_numbers(self, column: str, least: int, most: int, default: int | None, wanted: str) -> Ints:
@@ -223,7 +223,7 @@ class FrameReader:
             raise InputError(f"{self.origin}, {where}, column {self.table.headings[column]}: {error}") from None
 
     def values(self, column: str) -> npt.NDArray[Any]:
-        """A column as it is; texts that all are bools or numbers as those."""
+        """Return a column as an array, converting strings if all are booleans or all are numbers."""
         values: npt.NDArray[Any] = self._column(column).to_numpy()
         if not all(isinstance(value, str) or value != value for value in values.tolist()):
             return values
@@ -240,7 +240,7 @@ class FrameReader:
         return values
 
     def labels(self) -> dict[str, Codes[str]]:
-        """The label:KEY columns by key."""
+        """Return the label:KEY columns by key."""
         return {column.removeprefix(LABEL): self.texts(column) for column in self.columns if column.startswith(LABEL)}
 
     def ignore(self, *columns: str) -> None:
@@ -255,12 +255,12 @@ class FrameReader:
         return tuple(self.table.notices)
 
     def fail(self, row: int, column: str, found: object, wanted: str) -> Never:
-        """Raises the InputError of one cell."""
+        """Raise InputError for an invalid cell."""
         text = cell_text(found)
         shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
         named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
         where = f"{self.origin}, {self.table.locate(row)}{named}"
-        raise InputError(f"{where}: {self.table.headings[column]} {shown}; wanted {wanted}")
+        raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {wanted}")
 
     def _column(self, column: str) -> pd.Series[Any]:
         if column not in self:

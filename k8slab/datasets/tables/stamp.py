@@ -45,7 +45,7 @@ class Stamp:
 
     @classmethod
     def parse(cls, text: object) -> Stamp | None:
-        """Return the stamp that a text holds, or None."""
+        """Return the stamp in a string, or None."""
         match = _STAMP.fullmatch(str(text).strip().lower())
         return cls(int(match[1]), match[2] or "", tuple(match[3].split("+")) if match[3] else ()) if match else None
 

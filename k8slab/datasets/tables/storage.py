@@ -132,7 +132,7 @@ def _load_objects(nodes: Table, file: Path) -> ApiObjects:
 
 
 def _check_identifier(nodes: Table, part: str, file: Path, identifier: str) -> None:
-    """Refuse a part of another cluster. A part without a stamp, such as a hand-written one, is accepted."""
+    """Reject a part of another cluster. A part without a stamp, such as a hand-written one, is accepted."""
     if nodes.stamp is None:
         return
     if identifier and identifier != nodes.stamp.id:

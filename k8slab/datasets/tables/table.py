@@ -51,7 +51,7 @@ class Table:
         try:
             given = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
         except (TypeError, ValueError) as error:
-            raise InputError(f"{origin}: no table of {layout.what}s: {error}") from error
+            raise InputError(f"{origin}: not a table of {layout.what}s: {error}") from error
         written = [str(heading) for heading in given.columns]
         self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
         columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
