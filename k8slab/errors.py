@@ -16,7 +16,7 @@
     │   └── NotLeader                   a command sent to a member that is not the leader
     │       └── NotCommitted            the leader could not reach a majority; the outcome is unknown
     ├── MetricUnavailable               an autoscaler metric cannot be evaluated; `code` gives the reason
-    ├── InvariantBroken                 the Raft lab detected a safety violation; `rule` names the invariant
+    ├── InvariantViolated               the Raft lab detected a safety violation; `rule` names the invariant
     ├── PluginError                     a custom plugin returned NaN or a wrong shape, or failed to compile
     ├── OutputError (OSError)           a folder or file cannot be written
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
