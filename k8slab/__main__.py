@@ -1,4 +1,4 @@
-"""Where the k8slab command starts, also as `python -m k8slab`: small, to be there for a Ctrl-C while the rest loads."""
+"""The entry point of the `k8slab` command. It imports little, so that it can handle Ctrl-C while the rest loads."""
 
 from __future__ import annotations
 

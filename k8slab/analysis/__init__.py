@@ -1,4 +1,7 @@
-"""Looking at results: tidy frames here; `plots` and `report` load matplotlib and jinja2 when imported."""
+"""Analysis of results: tidy frames, plots and reports.
+
+Importing this package loads neither matplotlib nor jinja2. The plot and report modules load them.
+"""
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.frames import FRAMES, Column, check_frame, describe

@@ -1,4 +1,4 @@
-"""The report of a conformance run: one HTML file that needs no other."""
+"""The conformance report, a self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from k8slab.experiments.conformance.runner import Conformance, Difference
 
 _MOST_DIFFERENCES: Final = 50
-_LONGEST: Final = 600  # characters of a value in the table of differences
+_LONGEST: Final = 600  # maximum length of a value in the table of differences
 
 
 def render(result: Conformance) -> str:
-    """The report as HTML text: nothing loaded from elsewhere, the same bytes each time."""
+    """Return the report as self-contained HTML. The output is deterministic."""
     manifest = result.manifest()
     shown = [(case, _short(difference)) for case, difference in result.differences(_MOST_DIFFERENCES)]
     kinds = _column_kinds(result)
@@ -32,7 +32,7 @@ def render(result: Conformance) -> str:
         matrix={"kinds": kinds, "rows": _matrix(result, kinds)},
         others=_others(result, kinds),
         differences=shown,
-        told=_told(len(shown), len(result.differences())),
+        differences_caption=_told(len(shown), len(result.differences())),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
@@ -40,23 +40,23 @@ def render(result: Conformance) -> str:
 
 def _title(result: Conformance) -> str:
     cases = f"{len(result.results):,} {result.suite.noun}s"
-    return f"{result.suite.name}: {result.passed:,} of {cases} come out the same"
+    return f"{result.suite.name}: {result.passed:,} of {cases} pass"
 
 
 def _answer(result: Conformance) -> str:
     if not result.results:
-        return "No case was found, and that is no pass."
+        return "No cases were found, which counts as a failure."
     everything, same = sum(result.compared.values()), sum(result.equal.values())
     if result.ok:
         parts = [f"{value} {name}" for name, value in _facts(result)]
-        return f"Everything that was recorded came out equal{f': {joined(parts)}' if parts else ''}."
+        return f"All recorded values match{f': {joined(parts)}' if parts else ''}."
     found = counted(len(result.differences()), "difference")
     told = f"{result.failed:,} of {len(result.results):,} {result.suite.noun}s fail, with {found}."
-    return f"{told} Of {everything:,} things compared {same:,} are equal." if everything else told
+    return f"{told} {same:,} of {everything:,} compared values match." if everything else told
 
 
 def _facts(result: Conformance) -> list[tuple[str, str]]:
-    """What the suite tells by number, of what there was any."""
+    """Return the suite's headline counts, omitting those that are zero."""
     by_kind: Counter[str] = Counter()
     for (_, kind), count in result.compared.items():
         by_kind[kind] += count
@@ -81,13 +81,16 @@ def _categories(result: Conformance) -> list[dict[str, str]]:
 
 
 def _column_kinds(result: Conformance) -> list[str]:
-    """The kinds that several names have, as they came: columns of the table. The others have a row each."""
+    """Return the kinds of value that several plugins share, in first-seen order.
+
+    These are the columns of the plugin table. Every other kind gets its own row in a second table.
+    """
     names = Counter(kind for name, kind in result.compared if name)
     return [kind for kind in dict.fromkeys(kind for _, kind in result.compared) if names[kind] > 1]
 
 
 def _matrix(result: Conformance, kinds: list[str]) -> list[dict[str, Any]]:
-    """A row a plug-in: how many of each kind, and the share of all that is equal."""
+    """Return one row per plugin, with the count of each kind of value and the overall agreement."""
     names = sorted({name for name, kind in result.compared if kind in kinds})
     return [
         {
@@ -121,7 +124,7 @@ def _others(result: Conformance, kinds: list[str]) -> list[dict[str, str]]:
 
 
 def _share(result: Conformance, keys: list[tuple[str, str]]) -> str:
-    """In percent, rounded down: 100 says that all are equal."""
+    """Format the agreement in percent, rounded down so that 100 % means that all values match."""
     compared = sum(result.compared.get(key, 0) for key in keys)
     equal = sum(result.equal.get(key, 0) for key in keys)
     return f"{math.floor(10_000 * equal / compared) / 100:g} %"

@@ -1,4 +1,4 @@
-"""The pages that k8slab writes: templates that lie beside this file, filled in, and pictures inside."""
+"""HTML templates and embedded SVG figures for the reports."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 Draw = Callable[[Axes], Any]
-_WIDTH: Final = 10.0  # inches: what a column of the page is to a picture's type
+_WIDTH: Final = 10.0  # inches; sets the font size of a figure relative to the page width
 _MISSING_GLYPH: Final = "Glyph .* missing from|Matplotlib currently does not support"
 _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 def template(name: str) -> jinja2.Template:
-    """A template by its file name. What is filled in is text, whatever it holds; a missing value is an error."""
+    """Load a template by file name. Values are HTML-escaped, and an undefined value is an error."""
     return jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, loader=jinja2.FunctionLoader(_source)
     ).get_template(name)
@@ -33,12 +33,12 @@ def _source(name: str) -> str:
 
 
 def picture(draw: Draw, height: float, alt: str, title: str = "") -> dict[str, str]:
-    """A plot as an image that stands in the page. No pyplot, and the same bytes each time."""
+    """Return the `alt` and `src` of a plot as an inline image. The output is deterministic and needs no pyplot."""
     return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(svg(draw, height, title)).decode()}"}
 
 
 def whole_picture(make: Callable[[], Figure], alt: str) -> dict[str, str]:
-    """The same of a plot that makes its own figure, which is closed."""
+    """Return the `alt` and `src` of a plot that creates its own figure, and close the figure."""
     import matplotlib.pyplot as plt
 
     figure = make()
@@ -48,7 +48,7 @@ def whole_picture(make: Callable[[], Figure], alt: str) -> dict[str, str]:
 
 
 def svg(draw: Draw, height: float, title: str = "") -> bytes:
-    """A plot as the bytes of an SVG file, the same each time. height : inches"""
+    """Render a plot as deterministic SVG bytes. `height` is in inches."""
     figure = Figure(figsize=(_WIDTH, height), layout="constrained")
     axes = figure.subplots()
     draw(axes)

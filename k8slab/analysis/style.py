@@ -1,4 +1,4 @@
-"""How every plot looks: colours, units for people, axes without clutter. Global settings are never touched."""
+"""The shared plot style: colors, display units and axis formatting. Global matplotlib settings are not changed."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from k8slab.domain.resources import unit_of
 
 Grid = Literal["both", "x", "y", "none"]
 
-# Okabe and Ito's palette (jfly.uni-koeln.de/color, 2008) without its yellow, which white
-# paper swallows. Colours differ in lightness too; lines and marks differ in shape as well.
+# The palette of Okabe and Ito (jfly.uni-koeln.de/color, 2008) without yellow, which is hard to see on white. The colors
+# also differ in lightness, and lines and markers also differ in shape.
 COLORS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#56B4E9", "#E69F00", "#000000")
 DASHES: Final = ("-", (0, (5, 1.6)), (0, (1, 1.2)), (0, (6, 1.5, 1, 1.5)))
-MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X", "<")  # one more than colours, so pairs don't repeat
+MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X", "<")  # one more than COLORS, so that pairs do not repeat
 INK: Final = "#222222"
 FAINT: Final = "#6b6b6b"
 RULE: Final = "#e3e3e3"
 ACCENT, SECOND = COLORS[0], COLORS[1]
 
-# What a resource's exact unit is divided by for people, and what they call the result.
+# resource -> (divisor from the stored unit, display unit)
 _PEOPLE: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
 _NAMES: Final = {"cpu": "CPU", "gpu": "GPU"}
 # The labels that matplotlib gives to artists that have none.
@@ -36,23 +36,36 @@ _AUTOMATIC_LABEL: Final = re.compile(r"(_child\d+|_container\d+|_nolegend_)?")
 
 
 def color(position: int) -> str:
-    """The position's colour; they repeat after seven."""
+    """Return the color of the series with this index. Colors repeat after seven series."""
     return COLORS[position % len(COLORS)]
 
 
 def line(position: int) -> dict[str, Any]:
-    """Colour and dashes of a line: 28 different ones, neighbours differing in both."""
+    """Return the color and dash pattern of a line.
+
+    There are 28 combinations, and consecutive lines differ in both properties.
+
+    Parameters
+    ----------
+    position : int
+        The index of the series.
+
+    Returns
+    -------
+    dict
+        The keyword arguments `color` and `linestyle` for matplotlib.
+    """
     return {"color": color(position), "linestyle": DASHES[position % len(DASHES)]}
 
 
 def marks(position: int, points: int) -> dict[str, Any]:
-    """Some seven marks along a line of so many points, neighbours' at different places."""
+    """Return keyword arguments for about seven markers on a line of `points` points, offset per series."""
     every = max(points // 7, 1)
     return {"marker": MARKERS[position % len(MARKERS)], "markersize": 5, "markevery": (position % every, every)}
 
 
 def for_people(resource: str) -> tuple[float, str]:
-    """(divisor, unit) in which people say how much of a resource there is.
+    """Return the divisor and the name of a resource's display unit.
 
     >>> for_people("cpu"), for_people("memory"), for_people("nvidia.com/gpu")
     ((1000.0, 'cores'), (1073741824.0, 'GiB'), (1.0, 'count'))
@@ -63,7 +76,7 @@ def for_people(resource: str) -> tuple[float, str]:
 
 
 def resource_name(resource: str) -> str:
-    """A resource as it is called in a title.
+    """Return the display name of a resource.
 
     >>> resource_name("cpu"), resource_name("ephemeral_storage")
     ('CPU', 'ephemeral storage')
@@ -72,7 +85,7 @@ def resource_name(resource: str) -> str:
 
 
 def amount_label(resource: str) -> str:
-    """The name of an axis of amounts.
+    """Return the axis label for amounts of a resource.
 
     >>> amount_label("cpu"), amount_label("gpu")
     ('CPU (cores)', 'GPUs')
@@ -82,7 +95,7 @@ def amount_label(resource: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """The text with a capital first letter.
+    """Capitalize the first letter and leave the rest unchanged.
 
     >>> sentence("memory packed"), sentence("CPU packed")
     ('Memory packed', 'CPU packed')
@@ -91,14 +104,48 @@ def sentence(text: str) -> str:
 
 
 def new_axes(ax: Axes | None, width: float = 7.2, height: float = 4.0) -> Axes:
-    """The axes given, or those of a new figure that makes room for its legend by itself."""
+    """Return `ax`, or the axes of a new figure whose layout leaves space for a legend.
+
+    Parameters
+    ----------
+    ax : matplotlib.axes.Axes or None
+        Existing axes, or None to create a figure.
+    width : float, default 7.2
+        The width of a new figure, in inches.
+    height : float, default 4.0
+        The height of a new figure, in inches.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes to draw on.
+    """
     if ax is None:
         _, ax = plt.subplots(figsize=(width, height), layout="constrained")
     return ax
 
 
 def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid = "both") -> Axes:
-    """Title, axis names, faint grid behind the data, no box. `note` is a line in small print under the title."""
+    """Set the title and axis labels, draw a light grid and remove the top and right spines.
+
+    Parameters
+    ----------
+    ax : matplotlib.axes.Axes
+        The axes to format.
+    title : str
+        The plot title.
+    x, y : str
+        The axis labels.
+    note : str, default ""
+        A subtitle in small print.
+    grid : {"both", "x", "y", "none"}, default "both"
+        The axes that get grid lines.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        `ax`.
+    """
     ax.set_title(title, loc="left", fontsize=12, color=INK, pad=22 if note else 10, fontweight="bold")
     if note:
         ax.annotate(note, (0, 1), (0, 6), xycoords="axes fraction", textcoords="offset points", fontsize=9,
@@ -127,7 +174,17 @@ def show_literally(*texts: Text) -> None:
 
 
 def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> None:
-    """A legend beside the data, never on it."""
+    """Add a legend to the right of the axes, where it cannot cover data.
+
+    Parameters
+    ----------
+    ax : matplotlib.axes.Axes
+        The axes to add the legend to.
+    title : str, default ""
+        The legend title.
+    handles : sequence of matplotlib artists, optional
+        The entries, in order. By default, every artist that has a label.
+    """
     if handles is None:
         artists: list[Any] = [child for child in ax.get_children() if not isinstance(child, Axis)]
         handles = [one for one in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(one.get_label() or "")]
@@ -143,24 +200,30 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
 
 
 def names_on_y(ax: Axes) -> None:
-    """A vertical axis of names needs neither line nor ticks."""
+    """Hide the spine and ticks of a categorical y axis."""
     ax.spines["left"].set_visible(False)
     ax.tick_params(axis="y", length=0)
 
 
 def thousands(axis: Axis) -> None:
-    """1,200,000 rather than 1200000 or 1.2e+06; no offset at the end of the axis."""
+    """Format tick labels with thousands separators, as in 1,200,000, and without an offset.
+
+    Parameters
+    ----------
+    axis : matplotlib.axis.Axis
+        The axis to format, such as `ax.xaxis`.
+    """
     axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.10g}"))
 
 
 def whole_ticks(axis: Axis) -> None:
-    """Ticks at whole numbers only, for things that are counted."""
+    """Place ticks at integers only, for counts."""
     axis.set_major_locator(MaxNLocator(integer=True, nbins=8, steps=[1, 2, 2.5, 5, 10]))
     thousands(axis)
 
 
 def percent_axes(ax: Axes, right: float = 100.0) -> None:
-    """Both axes from 0 to 100 percent, the horizontal one further if need be, with a little air."""
+    """Set the y axis to 0 to 100 % and the x axis to 0 to `right` %, with small margins."""
     ax.set(xlim=(-0.02 * right, 1.02 * right), ylim=(-2.0, 102.0))
     ax.set_xticks(range(0, int(right) + 1, 20 if right <= 120 else 50))
     ax.set_yticks(range(0, 101, 20))

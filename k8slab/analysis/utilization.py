@@ -1,4 +1,4 @@
-"""Who uses how much of what, as tidy frames; k8slab.analysis.frames has their columns."""
+"""Utilization, imbalance and stranded capacity as tidy frames. `k8slab.analysis.frames` documents the columns."""
 
 from __future__ import annotations
 
@@ -25,14 +25,29 @@ QUANTILES: Final = (0, 5, 25, 50, 75, 95, 100)
 
 
 def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
-    """What is requested, of what is allocatable, once every pod has been placed.
+    """Return requested and allocatable resources in the final state of a placement.
 
-    by : "node", "zone", "namespace" or a label's key (nodes' labels first, then pods')
+    The totals cover placed pods, previously bound pods and usage not attributed to a pod, on all nodes, including
+    unschedulable ones. Nodes that lack the zone or label, and unattributed usage, form a last row with a missing name,
+    so that the rows sum to the cluster total.
 
-    Counts placed pods, pods bound before and foreign usage, on all nodes, schedulable or not.
-    A namespace or a pods' label owns no nodes: there the share is of the whole cluster. Nodes
-    without the zone or label, and usage that no pod explains, are a last row with the name missing,
-    so rows add up to the cluster. UnknownName for a key that no node and no pod has.
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    by : str, default "node"
+        "node", "zone", "namespace" or a label key. Node labels take precedence over pod labels. Namespaces and pod
+        labels own no nodes, so their shares are relative to the whole cluster.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per group.
+
+    Raises
+    ------
+    UnknownName
+        If no node or pod has the label.
     """
     cluster, workload = in_one_schema(placement)
     key = ZONE if by == "zone" else by
@@ -49,22 +64,39 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
 
 
 def node_usage(placement: Placement) -> Ints:
-    """int64[R, N]: what is requested on each node; R as in the cluster's schema, then the workload's others."""
+    """Return the requests per node as int64[R, N], with the resources ordered as in `in_one_schema`."""
     cluster, workload = in_one_schema(placement)
     requests, node_row, namespace = all_pods(cluster, workload, placement, "namespace")
     return _sums(cluster, requests, node_row, namespace)[0] + cluster.foreign
 
 
 def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUANTILES) -> pd.DataFrame:
-    """Utilization over the nodes: which value this share of them is at or below, for each resource.
+    """Return quantiles of node utilization for each resource.
 
-    quantiles : in percent. Nearest rank: every answer is some node's own utilization.
+    The nearest-rank method is used, so every value is the utilization of an actual node.
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    quantiles : sequence of float, default (0, 5, 25, 50, 75, 95, 100)
+        The quantiles, in percent.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per quantile and one column per resource.
+
+    Raises
+    ------
+    InputError
+        If a quantile is outside 0 to 100.
     """
     cluster, _ = in_one_schema(placement)
     percent = _percent(node_usage(placement), cluster.allocatable)
     at = np.asarray(quantiles, dtype=np.float64)
     if not ((at >= 0) & (at <= 100)).all():
-        raise InputError(f"quantiles are percentages from 0 to 100; found {list(quantiles)}")
+        raise InputError(f"quantiles: expected percentages from 0 to 100, got {list(quantiles)}")
     columns = {"quantile_percent": at}
     for resource, values in zip(cluster.schema.names, percent, strict=True):
         columns[percent_column(resource, "utilization")] = found = np.empty(len(at))
@@ -73,10 +105,20 @@ def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUA
 
 
 def imbalance_percent(placement: Placement) -> float:
-    """How unequally full the nodes are: the standard deviation of their dominant utilization, in percentage points.
+    """Return the standard deviation of the nodes' dominant utilization.
 
-    A node's dominant utilization is its highest, pods left out. The deviation is the population's:
-    sqrt(mean((u - mean(u))^2)). 0 where all nodes are alike; NaN where no node has anything.
+    A node's dominant utilization u is its highest over all resources except the pod count. The result is the population
+    standard deviation, sqrt(mean((u - mean(u))^2)).
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+
+    Returns
+    -------
+    float
+        The imbalance in percentage points: 0 if all nodes are equally full, and NaN if no node has any capacity.
     """
     dominant = utilization(placement)["dominant_percent"].to_numpy()
     known = dominant[~np.isnan(dominant)]
@@ -84,14 +126,29 @@ def imbalance_percent(placement: Placement) -> float:
 
 
 def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> pd.DataFrame:
-    """What is free on each node but unusable, because another resource would run out first.
+    """Return the free capacity of each node that is unusable because another resource runs out first.
 
-    demand : proportions in which further pods would ask, by resource, such as {"cpu": 4000,
-             "memory": 2**34}; if not given, as the workload as a whole asks
+    A node can accept more demand until its scarcest resource is exhausted. The remainder of the other resources is
+    stranded. Demand is treated as divisible, so capacity that is lost to discrete pod sizes is not counted. See
+    `kernels.utilization.stranded` for the formula.
 
-    A node can take the demand until its scarcest resource is used up; what is then left of the
-    others is stranded. kernels.utilization.stranded has the formula. Pods are a fluid in it:
-    what is left because pods are lumps is not counted. UnknownName for an unknown resource.
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    demand : mapping of str to int, optional
+        The resource proportions of future pods, such as ``{"cpu": 4000, "memory": 2**34}``. By default, those of the
+        workload's total requests.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per node, with the free and stranded amount of each resource.
+
+    Raises
+    ------
+    UnknownName
+        If `demand` names an unknown resource.
     """
     cluster, workload = in_one_schema(placement)
     schema = cluster.schema
@@ -109,7 +166,7 @@ def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> p
 
 
 def stranded_amounts(requested: Ints, allocatable: Ints, demand: Ints) -> Ints:
-    """int64[R, N]: what is stranded where this is requested; demand int64[R] in any scale."""
+    """Return the stranded capacity as int64[R, N]. `demand` is int64[R], in any scale."""
     amount = np.empty_like(requested)
     kernels.stranded(requested, to_read(allocatable), to_read(demand), amount)
     return amount
@@ -126,20 +183,40 @@ def utilization_over_time(
     by: str = "namespace",
     allocatable: Ints | None = None,
 ) -> pd.DataFrame:
-    """Mean usage by pods that come and go, weighted by time, in each window.
+    """Return the time-weighted mean requests of arriving and departing pods in each time window.
 
-    requests         : int64[P, R]
-    start_ns, end_ns : int64[P]      a pod counts from its start until just before its end
-    edges_ns         : int64[W + 1]  rising; window w is [edges_ns[w], edges_ns[w + 1])
-    group            : Codes[P]      the pods' node, zone, namespace ...; -1 counts nowhere. `by` names the column
-    allocatable      : int64[R, G]   of each of group.values (or [R, 1]); then utilization stands beside
+    Parameters
+    ----------
+    requests : int64[P, R]
+        The requests of each pod.
+    start_ns, end_ns : int64[P]
+        Each pod counts during [start_ns, end_ns), in nanoseconds.
+    edges_ns : int64[W + 1] or sequence of int
+        Increasing window edges. Window w is [edges_ns[w], edges_ns[w + 1]).
+    schema : ResourceSchema, optional
+        The resources in the columns of `requests`. By default, `ResourceSchema()`.
+    group : Codes, optional
+        The group of each pod, such as its node, zone or namespace. Pods with code -1 are ignored. By default, all pods
+        form one group.
+    by : str, default "namespace"
+        The name of the group column.
+    allocatable : int64[R, G], optional
+        The capacity of each group in `group.values`, or int64[R, 1] without groups. If passed, utilization is included.
 
-    One row a window and group, windows first. InputError if edges don't rise.
+    Returns
+    -------
+    pandas.DataFrame
+        One row per window and group, sorted by window.
+
+    Raises
+    ------
+    InputError
+        If there are fewer than two edges, or they do not increase.
     """
     schema = schema or ResourceSchema()
     edges = np.asarray(edges_ns, dtype=np.int64)
     if len(edges) < 2 or not (np.diff(edges) > 0).all():
-        raise InputError(f"windows need two or more rising edges in ns; found {edges.tolist()[:6]}")
+        raise InputError(f"edges_ns: expected at least two increasing window edges, got {edges.tolist()[:6]}")
     codes = np.zeros(len(requests), dtype=np.int32) if group is None else group.codes
     groups, windows = 1 if group is None else len(group.values), len(edges) - 1
     means = np.empty((groups, windows, len(schema)))
@@ -159,7 +236,7 @@ def utilization_over_time(
     return pd.DataFrame(columns)
 
 
-# --- frames
+# Frames
 
 
 def _node_frame(cluster: Cluster, requested: Ints) -> pd.DataFrame:
@@ -216,16 +293,16 @@ def _usage_columns(schema: ResourceSchema, requested: Ints, allocatable: Ints) -
 
 
 def _tidy(frame: pd.DataFrame, column: str, keep: Any) -> pd.DataFrame:
-    """The rows to keep, by name, the missing one last."""
+    """Keep the selected rows and sort them by name, with the missing name last."""
     kept: pd.DataFrame = frame[keep]
     return kept.sort_values(column, na_position="last", kind="stable", ignore_index=True)
 
 
-# --- sums
+# Sums
 
 
 def in_one_schema(placement: Placement) -> tuple[Cluster, Workload]:
-    """Cluster and workload with the resources of both, the cluster's first."""
+    """Return the cluster and workload in the union of their schemas, with the cluster's resources first."""
     schema = placement.cluster.schema.union(placement.workload.schema)
     return placement.cluster.with_schema(schema), placement.workload.with_schema(schema)
 
@@ -233,9 +310,9 @@ def in_one_schema(placement: Placement) -> tuple[Cluster, Workload]:
 def all_pods(
     cluster: Cluster, workload: Workload, placement: Placement, by: str
 ) -> tuple[Ints, npt.NDArray[np.int32], Codes[str]]:
-    """Requests, node rows at the end and group of the workload's pods, then of those bound before.
+    """Return the requests, final node rows and groups of the workload's pods, then of previously bound pods.
 
-    cluster, workload : the placement's, in one schema
+    `cluster` and `workload` come from `in_one_schema`.
     """
     requests, rows, owner = workload.requests, placement.rows_at_end, _owner(workload, by)
     if cluster.bound is not None:
@@ -248,7 +325,7 @@ def all_pods(
 def _sums(
     cluster: Cluster, requests: Ints, node_row: npt.NDArray[np.int32], owner: Codes[str]
 ) -> tuple[Ints, Ints, Ints]:
-    """int64[R, N], [R, Z], [R, K]: the pods' requests by node, zone and owner."""
+    """Sum the requests by node, zone and owner, as int64[R, N], int64[R, Z] and int64[R, K]."""
     zone = cluster.labels.get(ZONE, _nothing(len(cluster)))
     counts = (len(cluster), len(zone.values), len(owner.values))
     node, of_zone, of_owner = (np.empty((len(cluster.schema), count), dtype=np.int64) for count in counts)
@@ -271,7 +348,7 @@ def _vector(schema: ResourceSchema, amounts: Mapping[str, int]) -> Ints:
     return schema.vector(amounts)
 
 
-# --- columns of codes
+# Categorical columns
 
 
 def _owner(workload: Workload, by: str) -> Codes[str]:
@@ -283,7 +360,7 @@ def _nothing(count: int) -> Codes[str]:
 
 
 def _joined(first: Codes[str], second: Codes[str]) -> Codes[str]:
-    """One column after the other, under one set of values."""
+    """Concatenate two categorical columns, merging their values."""
     code = {value: number for number, value in enumerate(dict.fromkeys((*first.values, *second.values)))}
     parts = [
         np.array([*(code[value] for value in column.values), -1], dtype=np.int32)[column.codes]
@@ -293,7 +370,7 @@ def _joined(first: Codes[str], second: Codes[str]) -> Codes[str]:
 
 
 def _with_missing(column: Codes[str]) -> Codes[Any]:
-    """The same with a last value None for the rows that had none."""
+    """Return the column with None as an extra last value for the rows that have none."""
     codes = np.where(column.codes < 0, len(column.values), column.codes).astype(np.int32)
     return Codes(codes, (*column.values, None))
 

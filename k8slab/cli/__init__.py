@@ -1,4 +1,4 @@
-"""The k8slab command. What it imports at the top is what `k8slab --help` waits for: typer and rich, no more."""
+"""The `k8slab` command. Top-level imports are limited to typer and rich, to keep `k8slab --help` fast."""
 
 from __future__ import annotations
 
@@ -28,12 +28,13 @@ app = typer.Typer(
 
 
 def main() -> None:
-    """Run the command. Exit status: 0 done, 1 where cases differ, 2 for what went wrong, said in one line on stderr."""
+    """Run the command. The exit status is 0 for success, 1 for failed checks, and 2 for an error."""
     try:
         errors_in_one_line(app.__call__)()  # also covers --help and --version
     except SystemExit as leaving:
         if any(thread.name.startswith("k8slab-compare") for thread in threading.enumerate()):
-            # A compiler in another thread can't be stopped, and Python would wait for it. All that matters is on disk.
+            # A compilation in another thread cannot be canceled, and Python would wait for it. The results are already
+            # on disk.
             sys.stdout.flush()
             sys.stderr.flush()
             os._exit(int(leaving.code or 0))
@@ -56,19 +57,18 @@ def _k8slab(
 ) -> None:
     """A laboratory for Kubernetes scheduling.
 
-    Places the pods of a workload on the nodes of a cluster, with one
-    scheduling policy or with many side by side, and shows what comes out.
-    Nothing is deployed: clusters are data, and a million pods take seconds.
-    The same seed gives the same result, to the byte.
+    Places a workload on a cluster with one or more scheduling policies, and
+    reports the results. Nothing is deployed: clusters are data, and placing a
+    million pods takes seconds. The same seed gives byte-identical results.
 
     [bold]Start here[/bold]
 
-      k8slab compare          all policies on a production GPU cluster
-      k8slab compare --help   the same on your own nodes and pods
-      k8slab policies         what there is to compare
-      k8slab conform --help   hold it against recorded decisions
-      k8slab reproduce --help run a published study again
-      k8slab simulate --help  let a cluster live for a week
+      k8slab compare            compare policies on a production GPU cluster
+      k8slab compare --help     compare them on your own nodes and pods
+      k8slab policies           list the policies
+      k8slab conform --help     check k8slab against recorded decisions
+      k8slab reproduce --help   reproduce a published study
+      k8slab simulate --help    simulate a cluster over days or weeks
 
     [bold]From Python[/bold]
 

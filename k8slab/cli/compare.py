@@ -75,7 +75,7 @@ def compare_command(
 
       k8slab compare
       k8slab compare -p kube-default -p best-fit --seeds 20
-      k8slab compare --cluster nodes.csv --workload pods.csv --out mine
+      k8slab compare --cluster nodes.csv --workload pods.csv --out results
       helm template ./chart | k8slab compare --cluster nodes.json --workload -
       k8slab compare --node-order shuffled
       k8slab compare --json | jq -r .answer

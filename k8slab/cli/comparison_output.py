@@ -1,4 +1,4 @@
-"""What `k8slab compare` prints: a table for the terminal, or JSON."""
+"""The output of `k8slab compare`: a table for the terminal, or JSON."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _ranking(result: Comparison) -> Table:
     metric, current = result.headline, result.current
     reference = result.baseline if current is None else result.CURRENT
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for heading in ("policy", f"{label_of(metric)} (CI)", "placed", f"vs {reference}"):
+    for heading in ("policy", f"{label_of(metric)}, 95 % CI", "placed", f"vs {reference}"):
         table.add_column(plain(heading), justify="right" if heading == "placed" else "left", no_wrap=True)
     summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
     gaps = {

@@ -38,35 +38,35 @@ def conform_command(
         typer.Argument(metavar="FILES", help="Recorded cases: .jsonl or .json files, also .gz, or folders of them."),
     ],
     show: Annotated[
-        int, typer.Option("--show", metavar="K", min=0, help="Print the first K differences, one a line.")
+        int, typer.Option("--show", metavar="K", min=0, help="Print the first K differences, one per line.")
     ] = 0,
     actual: Annotated[
         Path | None,
         typer.Option(
             "--actual", metavar="FILE",
-            help='Write what was computed, a line {"id", "actual"} a case, of raft "passed" too.',
+            help='Write the results as JSON lines with "id" and "actual", and for raft also "passed".',
         ),
     ] = None,
     report: Annotated[
-        Path | None, typer.Option("--report", metavar="FILE", help="Write a readable report, one HTML file.")
+        Path | None, typer.Option("--report", metavar="FILE", help="Write a self-contained HTML report.")
     ] = None,
 ) -> None:
-    """Compute recorded cases again, and count how many come out the same.
+    """Check k8slab against recorded test cases.
 
-    The suite kube-scheduler holds k8slab's scheduling against what was
-    recorded from kube-scheduler v1.34's own code: for every node the verdict
-    with plug-in and reasons, every plug-in's raw, normalized and weighted
-    score, the best nodes, the event text, the victims of preemption. A
-    scenario passes if all of it is equal, to the digit.
+    The kube-scheduler suite compares k8slab with decisions recorded from
+    kube-scheduler v1.34: each node's filter result with plugin and reasons,
+    each plugin's raw, normalized and weighted score, the best nodes, the event
+    message and the preemption victims. A scenario passes only if all of these
+    match exactly.
 
-    The suite raft puts k8slab's Raft core through the tests of etcd's own:
-    quorums, membership changes, logs, single messages, whole clusters. What
-    isn't exact by nature, as simulated elections, has a tolerance. The suite
-    controllers puts the rules of autoscalers, budgets and node lifecycle
-    through the tests of Kubernetes' own.
+    The raft suite runs etcd's Raft tests on k8slab's Raft core: quorums,
+    membership changes, logs, single messages and whole clusters. Stochastic
+    cases, such as simulated elections, have a tolerance. The controllers suite
+    runs the Kubernetes tests for autoscalers, disruption budgets and the node
+    lifecycle.
 
-    Prints a line a category, passed/all, and then the sum. Each case counts
-    once, however often its file is named. A case that raises has failed.
+    Prints passed/total for each category and overall. A case counts once, even
+    if its file is listed twice. A case that raises an exception fails.
 
     [bold]Examples[/bold]
 
@@ -80,8 +80,8 @@ def conform_command(
     [bold]Exit status[/bold]
 
       0   all cases passed
-      1   some failed, or there was none
-      2   an error, such as a file that can't be read, or Ctrl-C
+      1   a case failed, or no cases were found
+      2   an error, such as an unreadable file, or Ctrl-C
     """
     from k8slab.experiments.conformance import runner
 
@@ -137,6 +137,6 @@ def _show_conformance(result: Conformance, show: int) -> None:
     print(plain("\n".join(result.lines())))
     sys.stdout.flush()  # keeps the order of stdout and stderr
     if not result.results:
-        say("no case found, and that is no pass")
+        say("no cases were found, which counts as a failure")
     elif differences and not show:
         say(f"{len(differences):,} differences; --show 10 prints the first ten")

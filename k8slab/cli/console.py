@@ -31,7 +31,7 @@ def warn(message: Warning | str, *_: object, **__: object) -> None:
 
 def drawing_report() -> Status:
     """Show a spinner on stderr for the duration of a `with` block."""
-    return Console(stderr=True).status("drawing the report ...", spinner="line")  # ASCII suits every encoding
+    return Console(stderr=True).status("rendering the report ...", spinner="line")  # ASCII suits every encoding
 
 
 def show_answer(answer: str, report: Path) -> None:

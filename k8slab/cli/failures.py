@@ -31,7 +31,7 @@ def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
                 command(*args, **kwargs)
         except (typer.Exit, typer.BadParameter):
             raise
-        except BrokenPipeError:  # the reader of `-o /dev/stdout | head` has left
+        except BrokenPipeError:  # the reader closed the pipe, as in `-o /dev/stdout | head`
             raise SystemExit(0) from None
         except (Exception, KeyboardInterrupt) as error:
             with suppress(OSError):  # stderr may be on the full disk too

@@ -42,7 +42,7 @@ def load_inputs(
     if not cluster and not workload:
         return *openb(), "cluster, workload = k8slab.datasets.openb()"
     if not cluster:
-        raise InputError("--workload needs a --cluster to run on: give both, or neither for the embedded openb")
+        raise InputError("--workload requires --cluster. Pass both, or neither to use the embedded openb data set")
     names = sorted(set(schedulers)) or [DEFAULT_SCHEDULER]
     nodes, pods = read_inputs(cluster, workload or None, schedulers=names)
     arguments = [_literal(paths) for paths in (cluster, workload) if paths]

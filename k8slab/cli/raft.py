@@ -1,4 +1,4 @@
-"""The command `k8slab raft`: the Raft core under faults."""
+"""The `k8slab raft` command, which tests the Raft core under faults."""
 
 from __future__ import annotations
 
@@ -17,21 +17,25 @@ def _raft() -> None:
 
 
 def soak_command(
-    schedules: Annotated[int, typer.Option("--schedules", "-n", metavar="N", min=1, help="How many.")] = 10_000,
-    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="The first schedule's; they count up.")] = 0,
+    schedules: Annotated[
+        int, typer.Option("--schedules", "-n", metavar="N", min=1, help="Number of fault schedules.")
+    ] = 10_000,
+    seed: Annotated[
+        int, typer.Option("--seed", metavar="N", min=0, help="Seed of the first schedule. Seeds are consecutive.")
+    ] = 0,
     workers: Annotated[
-        int | None, typer.Option("--workers", metavar="N", min=1, help="Processes. Default: one a core.")
+        int | None, typer.Option("--workers", metavar="N", min=1, help="Parallel processes. Default: one per core.")
     ] = None,
 ) -> None:
-    """Play random fault schedules, every invariant watched at every event.
+    """Run random fault schedules, and check every invariant after every event.
 
-    Each schedule is a cluster of one to five members with spares, under loss,
-    duplication, late messages, partitions of one or both ways, crashes with a
-    torn log, drifting clocks, slow disks and membership changes, with any safe
-    switches of the core. Then it is calm, and the cluster must elect and
-    commit; and clients' histories must be linearizable. A schedule is a
-    function of its seed; one that breaks a rule is cut down to the few actions
-    that do it.
+    Each schedule runs a cluster of one to five members, plus spares, with a
+    random safe combination of Raft options. It injects message loss,
+    duplication and delay, one-way and two-way partitions, crashes with torn
+    log writes, clock drift, slow disks and membership changes. After the
+    faults stop, the cluster must elect a leader and commit, and the client
+    histories must be linearizable. The seed determines the schedule. A failing
+    schedule is shrunk to the few actions that cause the violation.
 
     [bold]Examples[/bold]
 
@@ -40,8 +44,8 @@ def soak_command(
 
     [bold]Exit status[/bold]
 
-      0   no rule was broken
-      1   some were
+      0   no invariant was violated
+      1   an invariant was violated
       2   an error, or Ctrl-C
     """
     from k8slab.experiments.raft.soak import soak_raft

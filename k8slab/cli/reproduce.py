@@ -1,4 +1,4 @@
-"""The command `k8slab reproduce`: a published study, run again."""
+"""The `k8slab reproduce` command."""
 
 from __future__ import annotations
 
@@ -23,87 +23,87 @@ if TYPE_CHECKING:
 
 
 class Study(StrEnum):
-    """What can be reproduced."""
+    """The studies that can be reproduced."""
 
     fgd = "fgd"
 
 
 def reproduce_command(
-    study: Annotated[Study, typer.Argument(metavar="STUDY", help="What to run again: fgd")],
+    study: Annotated[Study, typer.Argument(metavar="STUDY", help="The study to reproduce: fgd.")],
     data: Annotated[
         Path | None,
         typer.Option(
             "--data", metavar="DIR",
             help="The folder of the published CSVs (openb_node_list_gpu_node.csv, openb_pod_list_default.csv ...). "
-            "Default: the embedded shapes, a like-shaped workload.",
+            "Default: the embedded data, which has the same pod shapes in a different order.",
         ),
     ] = None,
     trace: Annotated[
         list[str] | None,
-        typer.Option("--trace", metavar="NAME", help="A trace; give it several times. Default: the paper's 17."),
+        typer.Option("--trace", metavar="NAME", help="A trace. Can be repeated. Default: the paper's 17 with --data."),
     ] = None,
     policy: Annotated[
         list[str] | None,
         typer.Option(
             "--policy", "-p", metavar="NAME",
-            help="A policy, as 06-FGD or fgd, 05-BestFit or fgd-best-fit ...; give it several times. Default: all six.",
+            help="A policy, by its published name (06-FGD) or k8slab name (fgd). Can be repeated. Default: all six.",
         ),
     ] = None,
     seed: Annotated[
-        list[int] | None, typer.Option("--seed", metavar="N", help="A seed; give it several times. Default: 42 to 51.")
+        list[int] | None, typer.Option("--seed", metavar="N", help="A seed. Can be repeated. Default: 42 to 51.")
     ] = None,
     published: Annotated[
         Path | None,
         typer.Option(
             "--published", metavar="DIR",
             help="The folder of published values to compare with: allocation.csv.gz, frag_amount.csv.gz, "
-            "frag_ratio.csv.gz. Default: the folder of --data, if they are there.",
+            "frag_ratio.csv.gz. Default: the --data folder, if it has these files.",
         ),
     ] = None,
-    out: Annotated[Path, typer.Option("--out", "-o", metavar="DIR", help="Where everything goes.")] = Path("fgd"),
+    out: Annotated[Path, typer.Option("--out", "-o", metavar="DIR", help="Output folder.")] = Path("fgd"),
     workers: Annotated[
-        int | None, typer.Option("--workers", metavar="N", min=1, help="Runs at a time. Default: one a core.")
+        int | None, typer.Option("--workers", metavar="N", min=1, help="Parallel runs. Default: one per core.")
     ] = None,
 ) -> None:
-    """Run a published study again, and write its tables, figures and a report.
+    """Reproduce a published study, and write its tables, figures and a report.
 
     fgd is "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with
     Fragmentation Gradient Descent" (USENIX ATC 2023): six policies on 17
-    traces with 10 seeds, 1,020 runs. From the published CSVs the five
-    deterministic policies give the published values to the last digit; the
-    random one agrees in mean.
+    traces with 10 seeds, or 1,020 runs. With the published CSVs, the five
+    deterministic policies match the published values to the last digit, and
+    the random policy matches their mean.
 
-    Runs that have finished are kept in the folder --out: after a kill or
-    Ctrl-C the same command goes on where it was.
+    Finished runs are saved in the output folder. If the command is
+    interrupted, run it again to resume.
 
     [bold]Examples[/bold]
 
       k8slab reproduce fgd --data csv
       k8slab reproduce fgd --data csv --trace default -p fgd -p 05-BestFit
-      k8slab reproduce fgd --data csv --published expected --out again
+      k8slab reproduce fgd --data csv --published expected --out rerun
       k8slab reproduce fgd
 
-    [bold]What it writes[/bold] into the folder --out
+    [bold]Output files[/bold]
 
-      report.html       the report: one file, open it in a browser
-      figures           the paper's figures 7, 9(a), 9(c), 11 to 14
-      results.csv       a row a trace, policy and seed; also results.parquet
-      curves.csv        the same against the load that has arrived
-      failures.csv      the pods that found no node, by shape
-      differences.csv   from the published values
+      report.html       the report, a self-contained page
+      figures           the paper's figures 7, 9(a), 9(c) and 11 to 14
+      results.csv       one row per trace, policy and seed (also as .parquet)
+      curves.csv        allocation and fragmentation against arrived demand
+      failures.csv      unschedulable pods by shape
+      differences.csv   differences from the published values
       manifest.json     versions and hashes
-      runs.jsonl        each run as it finished
+      runs.jsonl        one line per finished run, for resuming
 
     [bold]Exit status[/bold]
 
-      0   done
+      0   success
       2   an error, or Ctrl-C
     """
     from k8slab.analysis.fgd.reproduction import render
     from k8slab.experiments.fgd.reproduce import reproduce_fgd
 
     if data is None:
-        say("no --data: the embedded shapes, a workload like the published one but not the trace itself")
+        say("no --data: using the embedded workload, which resembles the published trace but is not identical")
     with result_folder(out, REPRODUCTION_FILES) as output:
         result = reproduce_fgd(
             data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
@@ -113,14 +113,14 @@ def reproduce_command(
             result.write_figures(output, "figures/")
             report = output.write_text(REPORT, render(result))
     if not any(path.suffix == ".parquet" for path in written):
-        say(f"no results.parquet, only results.csv: it needs pyarrow. Run: {install_hint('parquet')}")
+        say(f"skipped results.parquet, which needs pyarrow. To install it, run: {install_hint('parquet')}")
     _show(result, report)
 
 
 def _show(result: Reproduction, report: Path) -> None:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     policies = result.results["policy"].unique().tolist()
-    table.add_column("unallocated GPUs, %", no_wrap=True)
+    table.add_column("unallocated GPUs (%)", no_wrap=True)
     for policy in policies:
         table.add_column(policy.partition("-")[2], justify="right", no_wrap=True)
     means = result.results.groupby(["trace", "policy"], sort=False)["alloc_100"].mean()

@@ -79,6 +79,6 @@ def fits_nowhere(placement: Placement) -> NoReturn:
     """Fail a command that placed no pod, with the most common reason. Its output files are kept."""
     why = placement.unschedulable(limit=1).iloc[0]
     raise InputError(
-        f"none of the {len(placement):,} pods found a node; the first request that failed, of {why['first_pod']}: "
+        f"none of the {len(placement):,} pods could be scheduled. For example, {why['first_pod']}: "
         f"{why['message']}"
     )

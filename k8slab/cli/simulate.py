@@ -1,4 +1,4 @@
-"""The command `k8slab simulate`: a scenario file, lived through in virtual time."""
+"""The `k8slab simulate` command."""
 
 from __future__ import annotations
 
@@ -30,10 +30,11 @@ if TYPE_CHECKING:
 
 def simulate_command(
     scenario: Annotated[
-        Path | None, typer.Argument(metavar="SCENARIO", help="What is to be simulated: a TOML file; - for stdin.")
+        Path | None, typer.Argument(metavar="SCENARIO", help="A TOML scenario file, or - for stdin.")
     ] = None,
     until: Annotated[
-        str | None, typer.Option("--until", metavar="TIME", help="How long, as 7d or 90m. Default: the scenario's.")
+        str | None,
+        typer.Option("--until", metavar="TIME", help="Simulated duration, such as 7d or 90m. Default: the scenario's."),
     ] = None,
     policy: Annotated[
         str | None,
@@ -43,7 +44,7 @@ def simulate_command(
         ),
     ] = None,
     seed: Annotated[
-        int | None, typer.Option("--seed", metavar="N", min=0, help="Of all that is random. Default: the scenario's.")
+        int | None, typer.Option("--seed", metavar="N", min=0, help="Random seed. Default: the scenario's.")
     ] = None,
     against: Annotated[
         str | None,
@@ -52,27 +53,26 @@ def simulate_command(
     seeds: Annotated[
         int,
         typer.Option(
-            "--seeds", metavar="N", min=1, help="With --against: pairs of runs, for intervals of what differs."
+            "--seeds", metavar="N", min=1, help="Number of run pairs for --against, for confidence intervals."
         ),
     ] = 1,
     out: Annotated[
         Path, typer.Option("--out", "-o", metavar="DIR", help="The output folder. An earlier result is replaced.")
     ] = Path("simulation"),
-    parquet: Annotated[bool, typer.Option("--parquet", help="Write frames as parquet instead of CSV.")] = False,
+    parquet: Annotated[bool, typer.Option("--parquet", help="Write the tables as Parquet instead of CSV.")] = False,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Print the summary as JSON on stdout, and nothing else there.")
+        bool, typer.Option("--json", help="Print the result as JSON instead of a table.")
     ] = False,
     example: Annotated[
-        bool, typer.Option("--example", help="Print a scenario to begin with, every key explained, and do no more.")
+        bool, typer.Option("--example", help="Print a commented example scenario and exit.")
     ] = False,
 ) -> None:
-    """Let a cluster live for a time: pods come and go, loops act, nodes fail.
+    """Simulate a cluster over time, with autoscalers and failures.
 
-    A scenario says which cluster, what runs there, under which policy,
-    autoscalers and faults, and from which seed. The same scenario gives the
-    same files, to the byte.
+    A scenario file defines the cluster, workloads, policy, autoscalers, faults
+    and seed. The same scenario always produces byte-identical files.
 
-    [bold]A scenario[/bold] ([bold]--example[/bold] prints a longer one, with comments)
+    [bold]A short scenario[/bold] ([bold]--example[/bold] prints a longer one, with comments)
 
       until = "1d"
       policy = "kube-default"
@@ -96,21 +96,21 @@ def simulate_command(
       k8slab simulate --example > scenario.toml
       k8slab simulate scenario.toml
       k8slab simulate --example | k8slab simulate - --until 6h
-      k8slab simulate scenario.toml --until 7d --against most-allocated --seeds 10
+      k8slab simulate scenario.toml --against most-allocated --seeds 10
       k8slab simulate scenario.toml --json | jq .summary
 
-    [bold]What it writes[/bold] into the folder --out
+    [bold]Output files[/bold]
 
-      report.html       the report: one file, open it in a browser
-      pods.csv ...      what happened to each pod, node, and over time
-      summary.csv       one number a row
-      differences.csv   from the second policy, with --against
-      manifest.json     versions, inputs, seed
+      report.html       the report, a self-contained page
+      pods.csv ...      tables of pods, nodes, events and time series
+      summary.csv       one row per metric
+      differences.csv   paired differences, with --against
+      manifest.json     versions, inputs and seed
 
     [bold]Exit status[/bold]
 
-      0   done
-      2   an error, or Ctrl-C; the frames up to that instant are saved
+      0   success
+      2   an error, or Ctrl-C; the tables up to the interruption are saved
     """
     from k8slab.experiments.runtime.run import check_table_format
     from k8slab.experiments.runtime.scenario import example_scenario, load_scenario, parse_scenario
@@ -122,12 +122,12 @@ def simulate_command(
         return
     if scenario is None:
         raise InputError(
-            "nothing to simulate: wanted a scenario, a TOML file. To begin with one: "
+            "nothing to simulate: expected a TOML scenario file. To start from the example, run: "
             "k8slab simulate --example > scenario.toml && k8slab simulate scenario.toml"
         )
     SEEDS.check(seeds, "--seeds")
     if seeds > 1 and against is None:
-        raise InputError(f"--seeds {seeds} without --against; wanted a second policy to compare over so many seeds")
+        raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
     changes: dict[str, Any] = {"until": _span(until), "policy": policy, "seed": seed}
     second = None if against is None else as_policy(against)
     if second is not None:
@@ -146,10 +146,10 @@ def simulate_command(
             if error.partial is not None:
                 error.partial.write_tables(output, suffix=suffix)
                 output.commit()
-                say(f"the frames up to that instant are saved in {out}")
+                say(f"the tables up to the interruption are saved in {out}")
             raise
         files = run.write_tables(output, suffix=suffix)
-        with saved_on_interrupt(output, f"the frames of the finished run are saved in {out}, without {REPORT}"):
+        with saved_on_interrupt(output, f"the tables of the finished run are saved in {out}, without {REPORT}"):
             from k8slab.analysis.runtime.report import render
 
             other = run.counterfactual(policy=second, seeds=seeds) if against is not None else None
@@ -164,7 +164,7 @@ def simulate_command(
 
 
 def _span(text: str | None) -> str | float | None:
-    """Seconds where it is a number alone: a command line knows texts only."""
+    """Convert a bare number to seconds, and leave other text, such as "7d", unchanged."""
     try:
         return None if text is None else float(text)
     except ValueError:
@@ -193,7 +193,7 @@ def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
     from k8slab.analysis.runtime.metric_text import named, shown
 
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
-    table.add_column("", no_wrap=True)
+    table.add_column("metric", no_wrap=True)
     table.add_column(plain(run.simulation.policy.name), justify="right")
     if other is None:
         rows = [(name, unit, value) for name, (value, unit) in run.metrics.items()]
@@ -206,5 +206,8 @@ def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
     console = Console()
     console.print(table)
     if other is not None and len(other.pairs) > 1:
-        console.print(f"\nMeans of {len(other.pairs)} seeds; the report has intervals. Of the first seed alone:")
+        console.print(
+            f"\nValues are means over {len(other.pairs)} seeds; the report has confidence intervals. "
+            "The summary below is for the first seed."
+        )
     show_answer(run.answer(), report)

@@ -1,9 +1,9 @@
-"""GPU devices of any placement: what is allocated, what is fragmented and why, and which pods found none.
+"""GPU analysis of any placement: allocation, fragmentation and its causes, and unschedulable pods.
 
-The measure is that of "Beware of Fragmentation" (USENIX ATC 2023, §3.1): idle milli that typical
-pods of the workload can't use. Devices follow from the order of arrival: by the policy's own rule
-if it has one, else a share gets the fullest GPU that has it. With gpu_model="pooled", a
-policy may put a pod where no single GPU has its share; it then counts on the idlest.
+Fragmentation is defined as in "Beware of Fragmentation" (USENIX ATC 2023, §3.1): the idle GPU capacity that typical
+pods of the workload cannot use. Devices are assigned by replaying the arrivals, with the policy's own rule if it has
+one. Otherwise, a fractional request gets the fullest GPU that fits it. With gpu_model="pooled", a policy may choose a
+node on which no single GPU fits the request; the pod is then counted on the GPU with the most idle capacity.
 """
 
 from __future__ import annotations
@@ -26,21 +26,35 @@ if TYPE_CHECKING:
     from k8slab.policies.devices import DeviceTable
 
 _MEANING: Final = {
-    "q1_lack_both": "neither GPU nor cpu is enough",
-    "q2_lack_gpu": "the GPU is too full",
-    "q3_satisfied": "of use: the only class that is no fragment",
-    "q4_lack_cpu": "the cpu is not enough",
-    "xl_satisfied": "the pod wants no GPU, and would have a place",
-    "xr_lack_cpu": "the pod wants no GPU, and has no place either",
-    "no_access": "the pod accepts other models only",
+    "q1_lack_both": "insufficient GPU and CPU",
+    "q2_lack_gpu": "insufficient GPU",
+    "q3_satisfied": "usable (not fragmented)",
+    "q4_lack_cpu": "insufficient CPU",
+    "xl_satisfied": "non-GPU pod, fits",
+    "xr_lack_cpu": "non-GPU pod, insufficient CPU",
+    "no_access": "GPU model not allowed",
 }
 
 
 def gpu_curves(placement: Placement) -> pd.DataFrame:
-    """GPUs after each pod, in order of arrival: a row a pod; percent of all GPUs or of idle ones.
+    """Return GPU allocation and fragmentation after each pod arrival.
 
-    Who leaves before a pod comes, or has to go for it, counts no longer in that pod's row. Raises InputError if the
-    cluster has no GPUs.
+    A row excludes the pods that departed before that arrival or were preempted by it.
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per pod, in arrival order. See `describe("gpu.curves")`.
+
+    Raises
+    ------
+    InputError
+        If the cluster has no GPUs.
     """
     retrace = _retrace(placement)
     table: DeviceTable = retrace.snapshot.devices
@@ -63,7 +77,23 @@ def gpu_curves(placement: Placement) -> pd.DataFrame:
 
 
 def gpu_classes(placement: Placement) -> pd.DataFrame:
-    """Idle GPUs at the end by what keeps typical pods from them: a row for each of the seven classes."""
+    """Break down the final idle GPUs by the reason that typical pods cannot use them.
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row for each of the seven fragmentation classes. See `describe("gpu.classes")`.
+
+    Raises
+    ------
+    InputError
+        If the cluster has no GPUs.
+    """
     from k8slab.kernels.scheduling import gpu as kernels
 
     table: DeviceTable = _retrace(placement).before(len(placement)).devices
@@ -83,7 +113,23 @@ def gpu_classes(placement: Placement) -> pd.DataFrame:
 
 
 def gpu_failures(placement: Placement) -> pd.DataFrame:
-    """The pods that found no node by what they asked for, most first: a row a shape."""
+    """Count the unschedulable pods by request shape.
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per shape, most frequent first. See `describe("gpu.failures")`.
+
+    Raises
+    ------
+    InputError
+        If the cluster has no GPUs.
+    """
     table: DeviceTable = _retrace(placement).snapshot.devices
     shapes, counts = np.unique(table.incoming_shapes[placement.first_rows < 0], return_counts=True)
     order = np.argsort(-counts, kind="stable")
@@ -93,17 +139,34 @@ def gpu_failures(placement: Placement) -> pd.DataFrame:
 
 
 _CURVES: Final = {
-    "allocated_percent": ("Allocated GPUs as pods arrive", "allocated (% of all GPUs)"),
-    "fragmented_percent": ("Fragmented GPUs as pods arrive", "fragmented (% of all GPUs)"),
-    "fragmented_of_idle_percent": ("Fragments among the idle GPUs", "fragmented (% of idle GPUs)"),
+    "allocated_percent": ("Allocated GPUs as pods arrive", "allocated GPUs (% of capacity)"),
+    "fragmented_percent": ("Fragmented GPUs as pods arrive", "fragmented GPUs (% of capacity)"),
+    "fragmented_of_idle_percent": ("Fragmented share of idle GPUs", "fragmented GPUs (% of idle GPUs)"),
 }
 _SHOWN: Final = 12
 
 
 def gpu_curve(placements: Mapping[str, Placement], column: str = "fragmented_percent", ax: Axes | None = None) -> Axes:
-    """A column of `gpu_curves` as pods arrive, a line a placement. placements : name -> Placement
+    """Plot a column of `gpu_curves` against arrived demand, with one line per placement.
 
-    Raises UnknownName for a column that isn't one of its percentages.
+    Parameters
+    ----------
+    placements : mapping of str to Placement
+        The placements, by legend label.
+    column : {"fragmented_percent", "allocated_percent", "fragmented_of_idle_percent"}, default "fragmented_percent"
+        The column to plot.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If `column` is not one of these.
     """
     if column not in _CURVES:
         raise UnknownName("curve", column, _CURVES)
@@ -115,11 +178,24 @@ def gpu_curve(placements: Mapping[str, Placement], column: str = "fragmented_per
     style.legend(ax, "policy")
     ax.margins(x=0.01)
     title, y = _CURVES[column]
-    return style.finish(ax, title, "arrived so far (% of the cluster's GPUs)", y)
+    return style.finish(ax, title, "arrived GPU demand (% of capacity)", y)
 
 
 def class_bars(placements: Mapping[str, Placement], ax: Axes | None = None) -> Axes:
-    """Idle GPUs at the end by what keeps typical pods from them, a bar a placement. placements : name -> Placement"""
+    """Plot the final idle GPUs by fragmentation class, with one stacked bar per placement.
+
+    Parameters
+    ----------
+    placements : mapping of str to Placement
+        The placements, by label.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+    """
     ax = style.new_axes(ax, 8.0, 1.8 + 0.45 * len(placements))
     frames = {name: gpu_classes(placement).set_index("class") for name, placement in placements.items()}
     left = np.zeros(len(frames))
@@ -130,14 +206,27 @@ def class_bars(placements: Mapping[str, Placement], ax: Axes | None = None) -> A
             left += gpus
     ax.set_yticks(np.arange(len(frames)), list(frames))
     ax.set_ylim(len(frames) - 0.4, -0.6)
-    style.legend(ax, "to a typical pod")
-    style.finish(ax, "Idle GPUs, and what keeps pods from them", "idle GPUs at the end", "", grid="x")
+    style.legend(ax, "for a typical pod")
+    style.finish(ax, "Idle GPUs by fragmentation class", "idle GPUs in the final state", "", grid="x")
     style.names_on_y(ax)
     return ax
 
 
 def failure_bars(placement: Placement, ax: Axes | None = None) -> Axes:
-    """The pods that found no node by what they asked for, most first, a bar a shape; the dozen that lead."""
+    """Plot the number of unschedulable pods for the 12 most frequent request shapes.
+
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+    """
     frame = gpu_failures(placement)
     shown = frame.head(_SHOWN)
     ax = style.new_axes(ax, 8.0, 1.6 + 0.32 * max(len(shown), 1))
@@ -150,20 +239,20 @@ def failure_bars(placement: Placement, ax: Axes | None = None) -> Axes:
     ax.set_ylim(max(len(shown), 1) - 0.4, -0.6)
     ax.margins(x=0.08)
     rest = int(frame["pods"].sum() - shown["pods"].sum())
-    note = f"{int(frame['pods'].sum()):,} pods{f', {rest:,} of them of other shapes' if rest else ''}."
-    style.finish(ax, "Pods that found no node, by what they asked", "pods", "", note=note, grid="x")
+    note = f"{int(frame['pods'].sum()):,} pods in total{f'; {rest:,} have other shapes' if rest else ''}."
+    style.finish(ax, "Unschedulable pods by request", "pods", "", note=note, grid="x")
     style.names_on_y(ax)
     return ax
 
 
 def _shape_text(cpu: int, milli: int, gpus: int, models: str) -> str:
     several = f"{gpus} GPU{'s' if gpus > 1 else ''}"
-    asked = "no GPU" if not gpus else f"{milli / 1000:g} of a GPU" if milli < 1000 else several
+    asked = "no GPU" if not gpus else f"{milli / 1000:g} GPU" if milli < 1000 else several
     return f"{cpu / 1000:g} cores, {asked}{f' ({models})' if models else ''}"
 
 
 def _retrace(placement: Placement) -> Retrace:
-    """The placement from before its first pod on, with devices whatever its policy."""
+    """Return a replay of the placement from its initial state, tracking GPU devices under any policy."""
     from k8slab.analysis.scheduling.replay import Retrace
 
     own = next((item for item in placement.policy.filters if isinstance(item, GpuDevices)), GpuDevices())

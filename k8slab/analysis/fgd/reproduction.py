@@ -1,4 +1,4 @@
-"""The FGD study's figures redrawn, and the report of its reproduction."""
+"""The figures of the FGD study, and the report of its reproduction."""
 
 from __future__ import annotations
 
@@ -19,29 +19,32 @@ from k8slab.analysis.page import Draw, picture, template
 if TYPE_CHECKING:
     from k8slab.experiments.fgd.reproduction import Reproduction
 
-# A policy has its colour whoever else is drawn.
+# A fixed order gives each policy the same color in every figure.
 _ORDER: Final = ("06-FGD", "05-BestFit", "04-GpuPacking", "03-GpuClustering", "02-DotProd", "01-Random")
 _NAMES: Final = {
     "01-Random": "random", "02-DotProd": "dot product", "03-GpuClustering": "GPU clustering",
     "04-GpuPacking": "GPU packing", "05-BestFit": "best fit", "06-FGD": "FGD",
 }  # fmt: skip
-_ARRIVED: Final = "arrived so far (% of the cluster's GPUs)"
-_UNALLOCATED: Final = "unallocated GPUs (% of all)"
+_ARRIVED: Final = "arrived GPU demand (% of capacity)"
+_UNALLOCATED: Final = "unallocated GPUs (% of capacity)"
+_CURVE_LABELS: Final = {
+    "allocation": "allocation", "frag_amount": "fragmented share of capacity", "frag_ratio": "fragmented share of idle",
+}  # fmt: skip
 _LAST_LOAD: Final = 120
-# Figures of bars: the first part of the traces' names, which pods there are more of, what the percentage counts, and
-# what the name's number is divided by.
+# The bar charts: figure -> (trace name prefix, pod type for the title, x axis label, divisor that converts the number
+# in the trace name to percent).
 _BARS: Final = {
-    "fig11": ("gpushare", "share a GPU", "of the GPUs asked for, share asked by pods that share one", 1),
-    "fig12": ("multigpu", "ask several GPUs", "of the GPUs asked for, share asked by pods of several", 1),
-    "fig13": ("gpuspec", "accept certain models only", "share of GPU pods that accept certain models only", 1),
-    "fig14": ("cpu", "ask no GPU", "share of pods that ask no GPU", 10),
+    "fig11": ("gpushare", "GPU-sharing pods", "share of GPU demand from GPU-sharing pods", 1),
+    "fig12": ("multigpu", "multi-GPU pods", "share of GPU demand from multi-GPU pods", 1),
+    "fig13": ("gpuspec", "pods with GPU model constraints", "share of GPU pods with GPU model constraints", 1),
+    "fig14": ("cpu", "non-GPU pods", "share of non-GPU pods", 10),
 }
-_KINDS: Final = ("no GPU", "a share", "1 GPU", "2 GPUs", "4 GPUs", "8 GPUs", "other")
+_KINDS: Final = ("no GPU", "partial GPU", "1 GPU", "2 GPUs", "4 GPUs", "8 GPUs", "other")
 
 
 @dataclass(frozen=True)
 class Figure:
-    """One of the paper's figures. height : inches"""
+    """One of the paper's figures. `height` is in inches."""
 
     name: str
     title: str
@@ -50,10 +53,7 @@ class Figure:
 
 
 def figures(results: pd.DataFrame, curves: pd.DataFrame, failures: pd.DataFrame) -> list[Figure]:
-    """Those of the paper's figures that these runs have, in its order.
-
-    results, curves, failures : as Reproduction has them
-    """
+    """Return the paper's figures that these runs cover, in order. The arguments are frames of `Reproduction`."""
     found = []
     default = curves[curves["trace"] == "default"]
     if len(default):
@@ -82,32 +82,45 @@ def _share(trace: str, prefix: str, divisor: int) -> float:
 
 
 def fragmentation(curves: pd.DataFrame, column: str, ax: Axes | None = None) -> Axes:
-    """Figure 7: frag_amount or frag_ratio as load arrives, a line a policy."""
+    """Plot Figure 7: frag_amount or frag_ratio against arrived demand, with one line per policy."""
     ax = style.new_axes(ax, 8.0, 4.4)
     ratio = column == "frag_ratio"
-    # The ratios all end near 100 %.
+    # All ratios end near 100 %, so the legend is sorted at a lower load.
     _lines(ax, curves, curves[column], 80 if ratio else _LAST_LOAD)
     if ratio:
         ax.set_ylim(-2, 102)
-    title = "Fragments among the idle GPUs" if ratio else "Fragmented GPUs as pods arrive"
-    y = "fragmented (% of idle GPUs)" if ratio else "fragmented (% of all GPUs)"
+    title = "Fragmented share of idle GPUs" if ratio else "Fragmented GPUs as pods arrive"
+    y = "fragmented GPUs (% of idle GPUs)" if ratio else "fragmented GPUs (% of capacity)"
     return style.finish(ax, title, _ARRIVED, y, note=_note(curves))
 
 
 def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
-    """Figure 9(a): what is not allocated as load arrives, against what no policy can beat."""
+    """Plot Figure 9(a): unallocated GPUs against arrived demand, with the ideal lower bound.
+
+    Parameters
+    ----------
+    curves : pandas.DataFrame
+        The rows of `Reproduction.curves` for one trace.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+    """
     ax = style.new_axes(ax, 8.0, 4.4)
     lines = _lines(ax, curves, 100.0 - curves["allocation"])
     load = np.arange(_LAST_LOAD + 1)
     lines += ax.plot(load, np.maximum(100 - load, 0), color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)),
-                     label="every pod placed")
-    style.legend(ax, f"policy, by load {_LAST_LOAD} %", lines)
+                     label="ideal")
+    style.legend(ax, "policy", lines)
     ax.set(xlim=(60, _LAST_LOAD + 1), ylim=(-1, 42))
-    return style.finish(ax, "GPUs that stay unallocated as pods arrive", _ARRIVED, _UNALLOCATED, note=_note(curves))
+    return style.finish(ax, "Unallocated GPUs as pods arrive", _ARRIVED, _UNALLOCATED, note=_note(curves))
 
 
 def _lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: int = _LAST_LOAD) -> list[Any]:
-    """A median line a policy with the middle half of its seeds; the handles, highest first at a load."""
+    """Draw each policy's median and interquartile range. Return the lines, highest first at load `ranked_at`."""
     ends = []
     for policy in _present(curves):
         own = (curves["policy"] == policy) & (curves["load"] <= _LAST_LOAD)
@@ -118,13 +131,13 @@ def _lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: in
                           **style.marks(position, len(middle)))
         ends.append((float(middle[ranked_at]), line))
     handles = [line for _, line in sorted(ends, key=lambda end: -end[0])]
-    style.legend(ax, f"policy, by load {ranked_at} %", handles)
+    style.legend(ax, "policy", handles)
     ax.margins(x=0.01)
     return handles
 
 
 def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = None) -> Axes:
-    """Figure 9(c): the pods that found no node by what they asked for, a bar a policy; means over the seeds."""
+    """Plot Figure 9(c): the mean number of unschedulable pods by GPU request, with one bar per policy."""
     policies = _present(runs)
     ax = style.new_axes(ax, 8.0, 1.4 + 0.4 * len(policies))
     kinds = failures.assign(kind=[_kind(milli, gpus) for milli, gpus in zip(failures["gpu_milli"], failures["gpus"],
@@ -132,7 +145,7 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
     sums = kinds.pivot_table(index="policy", columns="kind", values="pods", aggfunc="sum", fill_value=0)
     means = sums.div(runs.groupby("policy")["seed"].nunique(), axis=0).reindex(policies).fillna(0.0)
     left = np.zeros(len(policies))
-    # Shades, as colours stand for policies in the other figures.
+    # Use a sequential colormap, because the categorical colors identify policies in the other figures.
     shade = matplotlib.colormaps["YlGnBu"]
     for kind in (kind for kind in _KINDS if kind in means.columns):
         color = shade(0.2 + 0.75 * _KINDS.index(kind) / (len(_KINDS) - 1))
@@ -144,9 +157,9 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
     ax.set_yticks(np.arange(len(policies)), [_NAMES[policy] for policy in policies])
     ax.set_ylim(len(policies) - 0.4, -0.6)
     ax.margins(x=0.08)
-    style.legend(ax, "the pod asks")
+    style.legend(ax, "GPU request")
     style.thousands(ax.xaxis)
-    style.finish(ax, "Pods that found no node", "pods, when 130 % of the GPUs have been asked for", "",
+    style.finish(ax, "Unschedulable pods by GPU request", "unschedulable pods at 130 % load", "",
                  note=f"Mean of {_seeds(runs)}.", grid="x")
     style.names_on_y(ax)
     return ax
@@ -156,17 +169,15 @@ def _kind(milli: int, gpus: int) -> str:
     if gpus == 0:
         return "no GPU"
     if milli < 1000:
-        return "a share"
+        return "partial GPU"
     kind = f"{gpus} GPU{'s' if gpus > 1 else ''}"
     return kind if kind in _KINDS else "other"
 
 
 def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None = None) -> Axes:
-    """Figures 11 to 14: what is not allocated at load 100, a group of bars a trace, with one standard deviation.
+    """Plot Figures 11 to 14: unallocated GPUs at 100 % load, with one group of bars per trace.
 
-    results : with the column share, in percent
-    which   : what the pods do that there are more of from group to group
-    what    : what the share is of
+    `results` needs a column `share`, in percent. `which` names the pods whose share varies; `what` is the x label.
     """
     ax = style.new_axes(ax, 8.0, 4.4)
     shares = sorted(results["share"].unique())
@@ -181,8 +192,8 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
         ax.errorbar(x, mean, deviation, fmt="none", ecolor=style.INK, elinewidth=0.8)
     ax.set_xticks(np.arange(len(shares)), [f"{share:g} %" for share in shares])
     style.legend(ax, "policy")
-    note = f"Mean of {_seeds(results)}, when as much is asked as there is; the whisker is one standard deviation."
-    title = f"GPUs that stay unallocated as more pods {which}"
+    note = f"Mean of {_seeds(results)} at 100 % load; error bars show one standard deviation."
+    title = f"Unallocated GPUs by share of {which}"
     return style.finish(ax, title, what, _UNALLOCATED, note=note, grid="y")
 
 
@@ -197,20 +208,20 @@ def _seeds(frame: pd.DataFrame) -> str:
 
 
 def _note(curves: pd.DataFrame) -> str:
-    return f"Median of {_seeds(curves)}; the band holds the middle half of them."
+    return f"Median of {_seeds(curves)}; bands show the interquartile range."
 
 
-# -- the report ---------------------------------------------------------------------
+# -- Report -------------------------------------------------------------------------
 
 
 def render(result: Reproduction) -> str:
-    """The report as HTML text: pictures inside, nothing loaded from elsewhere."""
+    """Return the report as self-contained HTML with embedded plots."""
     results = result.results
     drawn = figures(results, result.curves, result.failures)
     manifest = result.manifest()
     policies = _present(results)
     return template("reproduction.html").render(
-        title="Like Beware of Fragmentation" if result.embedded else "Beware of Fragmentation, again",
+        title=f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
         answer=result.answer(),
         facts=_facts(result),
         policies=[_NAMES[policy] for policy in policies],
@@ -226,7 +237,7 @@ def render(result: Reproduction) -> str:
 def _facts(result: Reproduction) -> list[tuple[str, str]]:
     results = result.results
     facts = [("runs", len(results)), ("traces", results["trace"].nunique()), ("policies", results["policy"].nunique()),
-             ("seeds", results["seed"].nunique()), ("pods placed or refused", int(results["pods_submitted"].sum()))]
+             ("seeds", results["seed"].nunique()), ("pods submitted", int(results["pods_submitted"].sum()))]
     return [(name, f"{value:,}") for name, value in facts]
 
 
@@ -253,7 +264,7 @@ def _differences(frame: pd.DataFrame) -> list[dict[str, str]]:
         ("gap", "{:+.3f}".format), ("spread", "{:.3f}".format),
     ]
     return [
-        {"policy": _NAMES[row["policy"]], "curve": row["curve"].replace("_", " "),
+        {"policy": _NAMES[row["policy"]], "curve": _CURVE_LABELS[row["curve"]],
          **{name: text(row[name]) for name, text in shown}}
         for row in frame.to_dict("records")
     ]

@@ -1,7 +1,7 @@
-"""The dictionary of public frames: every column's name, dtype, unit and meaning.
+"""The data dictionary of the public frames: the name, dtype, unit and meaning of every column.
 
-What stands here stays stable across versions; tests hold every frame against it. `column` says
-how an entry is to be read, the other modules hold the entries by what they are about.
+The columns are stable across versions, and tests check every frame against them. The `column` module defines the
+format of an entry. The other modules hold the entries by topic.
 """
 
 from __future__ import annotations
@@ -27,27 +27,56 @@ FRAMES: Final[dict[str, tuple[Column, ...]]] = {
 
 
 def describe(kind: str) -> pd.DataFrame:
-    """The dictionary's entry as a frame: column, dtype, unit, meaning. UnknownName for an unknown kind."""
+    """Return the documentation of a frame's columns.
+
+    Parameters
+    ----------
+    kind : str
+        A key of `FRAMES`, such as "placement" or "run_pods".
+
+    Returns
+    -------
+    pandas.DataFrame
+        One row per column, with the columns `column`, `dtype`, `unit` and `meaning`.
+
+    Raises
+    ------
+    UnknownName
+        If `kind` is not a key of `FRAMES`.
+    """
     rows = [(column.name, column.dtype, column.unit, column.meaning) for column in _columns_of(kind)]
     return pd.DataFrame(rows, columns=["column", "dtype", "unit", "meaning"])
 
 
 def check_frame(kind: str, frame: pd.DataFrame) -> None:
-    """AssertionError if a frame is not what FRAMES[kind] says.
+    """Check the column names, order and dtypes of a frame against `FRAMES`.
 
-    Every fixed column must be there, in the dictionary's order; every column must be in the
-    dictionary; every dtype must be as it says. Values are not looked at.
+    Value ranges are not checked.
+
+    Parameters
+    ----------
+    kind : str
+        A key of `FRAMES`.
+    frame : pandas.DataFrame
+        The frame to check.
+
+    Raises
+    ------
+    AssertionError
+        If a required column is missing or out of order, or a column is duplicated, unknown or of the wrong dtype.
+    UnknownName
+        If `kind` is not a key of `FRAMES`.
     """
     columns = _columns_of(kind)
     names = list(frame.columns)
-    assert len(set(names)) == len(names), f"{kind}: a column stands twice: {names}"
+    assert len(set(names)) == len(names), f"{kind}: duplicate column in {names}"
     fixed = [column.name for column in columns if column.required]
     found = [name for name in names if name in fixed]
-    assert found == fixed, f"{kind}: has columns {found}, wants {fixed}"
+    assert found == fixed, f"{kind}: has columns {found}, expected {fixed}"
     for name in names:
         column = next((column for column in columns if column.matches(name)), None)
         assert column is not None, f"{kind}: column {name!r} is not in the dictionary"
-        assert _dtype_is(frame[name], column.dtype), f"{kind}: {name} is {frame[name].dtype}, wants {column.dtype}"
+        assert _dtype_is(frame[name], column.dtype), f"{kind}: {name} is {frame[name].dtype}, not {column.dtype}"
 
 
 def _columns_of(kind: str) -> tuple[Column, ...]:
@@ -59,7 +88,7 @@ def _columns_of(kind: str) -> tuple[Column, ...]:
 def _dtype_is(column: pd.Series, dtype: str) -> bool:
     if dtype != "string":
         return dtype in ("any", str(column.dtype))
-    # Values are looked at, not the dtype alone: text is object, str or categorical by pandas'
-    # version, and a column of missing values has no text by which pandas could know it.
+    # Check the values, because the dtype of text depends on the pandas version (object, str or categorical), and pandas
+    # cannot infer it for a column in which every value is missing.
     values = column.cat.categories if isinstance(column.dtype, pd.CategoricalDtype) else column.dropna()
     return all(isinstance(value, str) for value in values)

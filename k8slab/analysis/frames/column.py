@@ -1,16 +1,16 @@
-"""What an entry of the dictionary is, and how columns of resources are named.
+"""The format of a data dictionary entry, and the naming of resource columns.
 
-A column's name may hold a placeholder, and then stands for any number of columns:
+A column name with a placeholder describes any number of columns:
 
-    <amount>     a resource's own column: cpu_milli, memory_bytes, pods, nvidia.com/gpu
-    <resource>   a resource's name inside a longer one: cpu in cpu_utilization_percent
-    [_unit]      the resource's unit, if it has one: cpu_requested_milli, pods_requested
-    <label>      a label's key
-    <plugin>     a plug-in's name
+    <amount>     a resource column: cpu_milli, memory_bytes, pods, nvidia.com/gpu
+    <resource>   a resource name inside a longer name: cpu in cpu_utilization_percent
+    [_unit]      the unit of the resource, if it has one: cpu_requested_milli, pods_requested
+    <label>      a label key
+    <plugin>     a plugin name
     <group>      node, zone, namespace or label:<label>
 
-A dtype is "int64", "float64", "bool", "any" or "string" (pandas' own text column, text in an
-object column, or a categorical of text; missing values are allowed).
+A dtype is "int64", "float64", "bool", "any" or "string". A "string" column is a pandas string column, an object
+column of text or a categorical of text, and may have missing values.
 """
 
 from __future__ import annotations
@@ -30,7 +30,18 @@ from k8slab.domain.resources import column_of, unit_of
 class Column:
     """One column of a public frame, or a family of columns if the name has a placeholder.
 
-    optional : left out where no row has a value
+    Parameters
+    ----------
+    name : str
+        The column name. It may contain a placeholder such as ``<resource>``.
+    dtype : str
+        "int64", "float64", "bool", "string" or "any".
+    unit : str
+        The unit of the values; empty if they have none.
+    meaning : str
+        A description of the column.
+    optional : bool, default False
+        Whether the column is omitted if no row has a value.
     """
 
     name: str
@@ -40,17 +51,28 @@ class Column:
     optional: bool = False
 
     def matches(self, name: str) -> bool:
-        """Whether a frame's column of this name is meant."""
+        """Return whether this entry describes a column.
+
+        Parameters
+        ----------
+        name : str
+            The name of a column in a frame.
+
+        Returns
+        -------
+        bool
+            True if the name equals this entry's name or matches its placeholders.
+        """
         return re.fullmatch(_pattern(self.name), name) is not None
 
     @property
     def required(self) -> bool:
-        """A fixed name must be there unless it is optional; a family may be empty."""
+        """Whether every frame has this column. Optional columns and column families may be absent."""
         return not self.optional and _pattern(self.name) == re.escape(self.name)
 
 
-# What a placeholder stands for. An extended resource has a "/" in its name, and a colon is in
-# none, so that label columns and plug-in columns are never taken for resources.
+# The pattern of each placeholder. Extended resource names contain "/" and no resource name contains ":", so label
+# and plugin columns never match as resources.
 _PLACEHOLDERS: Final = {
     "<amount>": r"(?:[^:/]+_(?:milli|bytes)|pods|[^:/]+/[^:]+)",
     "<resource>": r"[^:]+?",
@@ -60,10 +82,10 @@ _PLACEHOLDERS: Final = {
     "<group>": r"(?:node|zone|namespace|label:.+)",
 }
 
-# What several frames have.
+# Shared by several frames.
 UNITS: Final = "milli, bytes or count, as the name says"
-POLICY: Final = Column("policy", "string", "", "the policy's name")
-SEED: Final = Column("seed", "int64", "", "of the arrival order and of random ties")
+POLICY: Final = Column("policy", "string", "", "policy name")
+SEED: Final = Column("seed", "int64", "", "seed of the arrival order and of random tie-breaking")
 
 
 def _pattern(name: str) -> str:
@@ -74,7 +96,7 @@ def _pattern(name: str) -> str:
 
 
 def resource_column(resource: str, what: str) -> str:
-    """The name of a column that holds an amount of a resource, unit last.
+    """Return the name of a column that holds an amount of a resource, with the unit last.
 
     >>> [resource_column(name, "requested") for name in ("cpu", "ephemeral-storage", "pods")]
     ['cpu_requested_milli', 'ephemeral_storage_requested_bytes', 'pods_requested']
@@ -84,7 +106,7 @@ def resource_column(resource: str, what: str) -> str:
 
 
 def percent_column(resource: str, what: str) -> str:
-    """The name of a column that holds a share of a resource.
+    """Return the name of a column that holds a percentage of a resource.
 
     >>> percent_column("ephemeral-storage", "utilization")
     'ephemeral_storage_utilization_percent'
@@ -93,7 +115,7 @@ def percent_column(resource: str, what: str) -> str:
 
 
 def stem_of(resource: str) -> str:
-    """A resource's name as it stands inside column names.
+    """Return a resource name as it appears inside column names.
 
     >>> [stem_of(name) for name in ("cpu", "ephemeral-storage", "hugepages-2Mi", "nvidia.com/gpu")]
     ['cpu', 'ephemeral_storage', 'hugepages-2Mi', 'nvidia.com/gpu']
@@ -102,5 +124,5 @@ def stem_of(resource: str) -> str:
 
 
 def texts(values: Iterable[str | None]) -> npt.NDArray[np.object_]:
-    """A column of text, None where there is none."""
+    """Return an object array of strings, with None for missing values."""
     return np.array(list(values), dtype=object)

@@ -1,4 +1,4 @@
-"""Runs, policies, variants and autoscalers held against one another."""
+"""Columns of the frames that compare runs, policies, variants and autoscalers."""
 
 from __future__ import annotations
 
@@ -25,70 +25,70 @@ _PLACEMENT_METRICS: Final = (
 )
 
 COMPARING: Final[dict[str, tuple[Column, ...]]] = {
-    # weight_flips(): one row a score and factor.
+    # weight_flips(): one row per score plugin and factor.
     "weight_flips": (
-        Column("plugin", "string", "", "the score whose weight was changed"),
-        Column("weight", "float64", "times", "its weight in the policy"),
-        Column("factor", "float64", "times", "what the weight was multiplied by; 0 leaves the score out"),
-        Column("decisions", "int64", "count", "how many decisions were looked at"),
-        Column("flipped", "int64", "count", "how many of them would not have chosen the same node"),
-        Column("flipped_percent", "float64", "percent", "the same in percent"),
+        Column("plugin", "string", "", "score plugin whose weight was changed"),
+        Column("weight", "float64", "times", "weight of the plugin in the policy"),
+        Column("factor", "float64", "times", "multiplier applied to the weight; 0 disables the plugin"),
+        Column("decisions", "int64", "count", "scheduling decisions examined"),
+        Column("flipped", "int64", "count", "decisions that would have selected a different node"),
+        Column("flipped_percent", "float64", "percent", "flipped as a share of decisions"),
     ),
-    # Difference.frame, of placement.diff(other): one row a pod that went elsewhere, in arrival order.
+    # Difference.frame, from placement.diff(other): one row per pod that was placed differently, in arrival order.
     "diff": (
-        Column("pod", "string", "", "the pod's name"),
-        Column("arrival", "int64", "count", "how many pods arrived before it"),
-        Column("node", "string", "", "where the first placement put it; missing where nowhere"),
-        Column("other_node", "string", "", "where the other put it; missing where nowhere"),
+        Column("pod", "string", "", "pod name"),
+        Column("arrival", "int64", "count", "number of pods that arrived earlier"),
+        Column("node", "string", "", "node in the first placement; missing if unschedulable"),
+        Column("other_node", "string", "", "node in the other placement; missing if unschedulable"),
     ),
-    # Comparison.frame: one row a policy and seed.
+    # Comparison.frame: one row per policy and seed.
     "comparison.frame": (
         POLICY,
         SEED,
         *_PLACEMENT_METRICS,
-        Column("path", "string", "", "how it was computed: tree, scan or stepwise"),
+        Column("path", "string", "", "placement engine that was used: tree, scan or stepwise"),
     ),
-    # WhatIf.frame: one row a variant.
+    # WhatIf.frame: one row per variant.
     "what_if": (
-        Column("variant", "string", "", "its name"),
+        Column("variant", "string", "", "variant name"),
         POLICY,
         SEED,
         *_PLACEMENT_METRICS,
-        Column("path", "string", "", "how it was computed"),
-        Column("moved", "int64", "count", "pods that ended elsewhere than in the first variant"),
-        Column("evicted", "int64", "count", "how often a pod had to go for a more important one"),
+        Column("path", "string", "", "placement engine that was used: tree, scan or stepwise"),
+        Column("moved", "int64", "count", "pods whose final node differs from that in the first variant"),
+        Column("evicted", "int64", "count", "number of preemptions by higher-priority pods"),
     ),
-    # Comparison.timings: one row a policy and seed; all that isn't a function of the inputs.
+    # Comparison.timings: one row per policy and seed. Separate from Comparison.frame, which is deterministic.
     "comparison.timings": (
         POLICY,
         SEED,
-        Column("seconds", "float64", "s", "deciding alone, compilation and reading left out"),
+        Column("seconds", "float64", "s", "wall-clock scheduling time, excluding compilation and loading"),
     ),
-    # Comparison.curves: one row a policy, seed and point of a grid common to all of them.
+    # Comparison.curves: one row per policy, seed and point of a shared grid.
     "comparison.curves": (
         POLICY,
         SEED,
-        Column("arrived_percent", "float64", "percent", "requests that arrived so far, of the cluster's allocatable, "
-               "in the resource that the whole workload asks most of; 100 is as much as the cluster has"),
+        Column("arrived_percent", "float64", "percent", "cumulative requests as a share of the cluster's allocatable "
+               "capacity, for the most requested resource"),
         _ALLOCATED,
     ),
-    # Comparison.summary(): one row a policy and metric (a number column of Comparison.frame).
+    # Comparison.summary(): one row per policy and metric (a numeric column of Comparison.frame).
     "comparison.summary": (
         POLICY,
-        Column("metric", "string", "", "a column of comparison.frame; its unit is the metric's"),
-        Column("mean", "float64", "the metric's", "over the seeds"),
-        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval of the mean"),
-        Column("high", "float64", "the metric's", "upper end"),
-        Column("seeds", "int64", "count", "how many seeds"),
+        Column("metric", "string", "", "column of comparison.frame, which determines the unit"),
+        Column("mean", "float64", "the metric's", "mean over the seeds"),
+        Column("low", "float64", "the metric's", "lower bound of the 95 % bootstrap confidence interval of the mean"),
+        Column("high", "float64", "the metric's", "upper bound of the interval"),
+        Column("seeds", "int64", "count", "number of seeds"),
     ),
-    # Comparison.differences(baseline): one row a policy but the baseline, and metric.
+    # Comparison.differences(baseline): one row per metric and policy other than the baseline.
     "comparison.differences": (
         POLICY,
-        Column("baseline", "string", "", "the policy it is held against"),
-        Column("metric", "string", "", "a column of comparison.frame; its unit is the metric's"),
-        Column("difference", "float64", "the metric's", "mean over seeds of policy less baseline, paired by seed"),
-        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval; NaN if exact"),
-        Column("high", "float64", "the metric's", "upper end"),
+        Column("baseline", "string", "", "reference policy"),
+        Column("metric", "string", "", "column of comparison.frame, which determines the unit"),
+        Column("difference", "float64", "the metric's", "policy minus baseline, paired by seed and averaged"),
+        Column("low", "float64", "the metric's", "lower bound of the 95 % bootstrap confidence interval; NaN if exact"),
+        Column("high", "float64", "the metric's", "upper bound of the interval"),
         Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected; NaN if the difference is exact"),
         Column("distinguishable", "bool", "", "the difference is significant at 5 %, or exact and not 0"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
@@ -105,41 +105,42 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("seed_range", "float64", "the metric's", "maximum minus minimum over the comparison's seeds"),
         Column("sensitive", "bool", "", "order_range exceeds seed_range"),
     ),
-    # Conformance.frame: one row a recorded case.
+    # Conformance.frame: one row per recorded case.
     "conformance.frame": (
-        Column("category", "string", "", "the category that the case stands in"),
-        Column("case", "string", "", "its name"),
-        Column("passed", "bool", "", "everything computed is equal to what was recorded"),
-        Column("differences", "int64", "count", "how many things are not"),
+        Column("category", "string", "", "category of the case"),
+        Column("case", "string", "", "case name"),
+        Column("passed", "bool", "", "every computed value matches the recorded value"),
+        Column("differences", "int64", "count", "number of mismatches"),
     ),
-    # Conformance.agreement: one row a plug-in and kind of thing that was compared.
+    # Conformance.agreement: one row per plugin and kind of value.
     "conformance.agreement": (
-        Column("name", "string", "", "the plug-in, or what else decided; empty for the decision as a whole"),
-        Column("kind", "string", "", "verdicts, raw scores, ..."),
-        Column("compared", "int64", "count", "how many were compared"),
-        Column("equal", "int64", "count", "how many of them are equal"),
+        Column("name", "string", "", "plugin or other component; empty for the decision as a whole"),
+        Column("kind", "string", "", "kind of value: verdicts, raw scores, ..."),
+        Column("compared", "int64", "count", "values compared"),
+        Column("equal", "int64", "count", "values that match"),
     ),
-    # Counterfactual.frame: one row a metric.
+    # Counterfactual.frame: one row per metric.
     "counterfactual": (
-        Column("metric", "string", "", "what was counted or measured"),
-        Column("base", "float64", "as unit says", "in the run; the mean of several"),
-        Column("other", "float64", "as unit says", "in the same time lived otherwise; the mean of several"),
+        Column("metric", "string", "", "metric name"),
+        Column("base", "float64", "as unit says", "value in the base run, averaged over the seeds"),
+        Column("other", "float64", "as unit says", "value in the counterfactual run, averaged over the seeds"),
         Column("difference", "float64", "as unit says", "other - base"),
-        Column("low", "float64", "as unit says", "of the difference's 95 % interval; NaN for one pair or if exact"),
-        Column("high", "float64", "as unit says", "the same, above"),
+        Column("low", "float64", "as unit says", "lower bound of the 95 % confidence interval of the difference; NaN "
+               "for one pair or if exact"),
+        Column("high", "float64", "as unit says", "upper bound of the interval"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
-        Column("pairs", "int64", "", "how many pairs of runs"),
-        Column("unit", "string", "", "count, s, pods, nodes or percent"),
+        Column("pairs", "int64", "", "number of run pairs"),
+        Column("unit", "string", "", "unit of the metric, such as count, s, pods, nodes or percent"),
     ),
-    # Counterfactual.pods(): one row a pod that came in both, by name.
+    # Counterfactual.pods(): one row per pod that arrived in both runs, matched by name.
     "counterfactual_pods": (
-        Column("pod", "string", "", "the pod's name"),
+        Column("pod", "string", "", "pod name"),
         *(
-            Column(f"{name}_{run}", dtype, unit, f"{meaning}, in the {'run' if run == 'base' else 'other'}")
+            Column(f"{name}_{run}", dtype, unit, f"{meaning}, in the {run} run")
             for run in ("base", "other")
             for name, dtype, unit, meaning in (
-                ("node", "string", "", "where it was last"),
-                ("pending_s", "float64", "s", "how long it waited"),
+                ("node", "string", "", "last node of the pod"),
+                ("pending_s", "float64", "s", "total time pending"),
                 ("restarts", "int64", "count", "restarts"),
                 ("evictions", "int64", "count", "evictions"),
             )
@@ -151,41 +152,41 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
             )
         ),
     ),
-    # Backtest.frame: one row a run.
+    # Backtest.frame: one row per run.
     "backtest": (
-        Column("autoscaler", "string", "", "its name"),
-        Column("seed", "int64", "", "of arrivals, lifetimes, boot times, refusals"),
-        Column("cost", "float64", "money", "of the nodes of groups, from launch to end"),
-        Column("node_hours", "float64", "node h", "of those nodes"),
-        Column("pending_mean", "float64", "s", "that a pod waited for a node, over all pods"),
-        Column("pending_p50", "float64", "s", "the same, median"),
-        Column("pending_p95", "float64", "s", "the same, 95th percentile"),
-        Column("pending_p99", "float64", "s", "the same, 99th percentile"),
-        Column("slo_missed", "float64", "pods", "pods that waited longer than the slo"),
-        Column("slo_missed_percent", "float64", "percent", "the same of all pods"),
-        Column("evictions", "float64", "pods", "pods that were told to go"),
-        Column("nodes_launched", "float64", "nodes", "that were asked for"),
-        Column("nodes_removed", "float64", "nodes", "that were given back"),
-        Column("pods_never_placed", "float64", "pods", "that found no node to the end"),
+        Column("autoscaler", "string", "", "autoscaler name"),
+        Column("seed", "int64", "", "seed of arrivals, lifetimes, boot times and launch failures"),
+        Column("cost", "float64", "money", "cost of the nodes in node groups, from launch to removal"),
+        Column("node_hours", "float64", "node h", "total lifetime of those nodes"),
+        Column("pending_mean", "float64", "s", "mean time that a pod was pending, over all pods"),
+        Column("pending_p50", "float64", "s", "median wait time"),
+        Column("pending_p95", "float64", "s", "95th percentile of the wait time"),
+        Column("pending_p99", "float64", "s", "99th percentile of the wait time"),
+        Column("slo_missed", "float64", "pods", "pods that were pending for longer than the SLO"),
+        Column("slo_missed_percent", "float64", "percent", "slo_missed as a share of all pods"),
+        Column("evictions", "float64", "pods", "pods evicted"),
+        Column("nodes_launched", "float64", "nodes", "nodes requested from the cloud provider"),
+        Column("nodes_removed", "float64", "nodes", "nodes removed"),
+        Column("pods_never_placed", "float64", "pods", "pods that were never scheduled"),
     ),
-    # Backtest.summary(): one row an autoscaler and metric.
+    # Backtest.summary(): one row per autoscaler and metric.
     "backtest.summary": (
-        Column("autoscaler", "string", "", "its name"),
+        Column("autoscaler", "string", "", "autoscaler name"),
         Column("metric", "string", "", "a column of Backtest.frame"),
-        Column("mean", "float64", "unit", "over the seeds"),
-        Column("low", "float64", "unit", "lower end of its 95 % bootstrap interval"),
-        Column("high", "float64", "unit", "upper end"),
-        Column("seeds", "int64", "count", "runs"),
-        Column("unit", "string", "", "of mean, low and high"),
+        Column("mean", "float64", "unit", "mean over the seeds"),
+        Column("low", "float64", "unit", "lower bound of the 95 % bootstrap confidence interval of the mean"),
+        Column("high", "float64", "unit", "upper bound of the interval"),
+        Column("seeds", "int64", "count", "number of seeds"),
+        Column("unit", "string", "", "unit of mean, low and high"),
     ),
-    # Backtest.differences(): one row an autoscaler that isn't the baseline, and metric.
+    # Backtest.differences(): one row per metric and autoscaler other than the baseline.
     "backtest.differences": (
-        Column("autoscaler", "string", "", "its name"),
-        Column("baseline", "string", "", "the autoscaler it is held against"),
+        Column("autoscaler", "string", "", "autoscaler name"),
+        Column("baseline", "string", "", "reference autoscaler"),
         Column("metric", "string", "", "a column of Backtest.frame"),
-        Column("difference", "float64", "the metric's", "mean over seeds of this less baseline, paired by seed"),
-        Column("low", "float64", "the metric's", "lower end of the 95 % bootstrap interval; NaN if exact"),
-        Column("high", "float64", "the metric's", "upper end"),
+        Column("difference", "float64", "the metric's", "autoscaler minus baseline, paired by seed and averaged"),
+        Column("low", "float64", "the metric's", "lower bound of the 95 % bootstrap confidence interval; NaN if exact"),
+        Column("high", "float64", "the metric's", "upper bound of the interval"),
         Column("p_value", "float64", "", "two-sided sign-flip test, Holm-corrected; NaN if the difference is exact"),
         Column("distinguishable", "bool", "", "the difference is significant at 5 %, or exact and not 0"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),

@@ -1,4 +1,4 @@
-"""GPU fragmentation, and the published study of it."""
+"""Columns of the frames for GPU fragmentation and the FGD study."""
 
 from __future__ import annotations
 
@@ -7,68 +7,69 @@ from typing import Final
 from k8slab.analysis.frames.column import POLICY, SEED, Column
 
 _FAILED_SHAPES: Final = (
-    Column("cpu_milli", "int64", "milli", "what a pod asks"),
-    Column("gpu_milli", "int64", "milli", "what it asks of each GPU; 0 without GPU"),
-    Column("gpus", "int64", "count", "how many GPUs it asks"),
-    Column("models", "string", "", "the models it accepts, joined by |; empty for any"),
-    Column("pods", "int64", "count", "how many pods of this shape found no node"),
+    Column("cpu_milli", "int64", "milli", "CPU request of one pod"),
+    Column("gpu_milli", "int64", "milli", "request per GPU; 0 for pods without GPUs"),
+    Column("gpus", "int64", "count", "number of GPUs requested"),
+    Column("models", "string", "", "allowed GPU models, joined by |; empty if any model is allowed"),
+    Column("pods", "int64", "count", "unschedulable pods of this shape"),
 )
-_REPRODUCED: Final = (Column("trace", "string", "", "the pod list's name"), POLICY, SEED)
+_REPRODUCED: Final = (Column("trace", "string", "", "name of the pod trace"), POLICY, SEED)
 
 REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
-    # k8slab.analysis.fgd.gpu.gpu_curves: one row a pod, in order of arrival.
+    # k8slab.analysis.fgd.gpu.gpu_curves: one row per pod, in arrival order.
     "gpu.curves": (
-        Column("pod", "string", "", "the pod that has just arrived"),
-        Column("arrived_percent", "float64", "percent", "asked so far, of the cluster's GPUs"),
-        Column("allocated_percent", "float64", "percent", "allocated, of the cluster's GPUs"),
-        Column("fragmented_percent", "float64", "percent", "idle but out of typical pods' reach, of the cluster's "
-               "GPUs"),
-        Column("fragmented_of_idle_percent", "float64", "percent", "the same, of the idle GPUs"),
+        Column("pod", "string", "", "pod that has just arrived"),
+        Column("arrived_percent", "float64", "percent", "cumulative GPU demand as a share of GPU capacity"),
+        Column("allocated_percent", "float64", "percent", "allocated share of GPU capacity"),
+        Column("fragmented_percent", "float64", "percent", "share of GPU capacity that is idle but unusable by typical "
+               "pods"),
+        Column("fragmented_of_idle_percent", "float64", "percent", "fragmented share of idle GPU capacity"),
     ),
-    # k8slab.analysis.fgd.gpu.gpu_classes: one row a class.
+    # k8slab.analysis.fgd.gpu.gpu_classes: one row per fragmentation class.
     "gpu.classes": (
-        Column("class", "string", "", "what keeps a typical pod from idle GPUs"),
-        Column("meaning", "string", "", "the same in words"),
-        Column("gpus", "float64", "GPUs", "idle GPUs, averaged over the typical pods"),
-        Column("of_idle_percent", "float64", "percent", "the same, of the idle GPUs"),
+        Column("class", "string", "", "fragmentation class: whether a typical pod can use idle GPUs, and if not, why"),
+        Column("meaning", "string", "", "description of the class"),
+        Column("gpus", "float64", "GPUs", "idle GPUs in this class, averaged over the typical pods"),
+        Column("of_idle_percent", "float64", "percent", "gpus as a share of all idle GPUs"),
     ),
-    # k8slab.analysis.fgd.gpu.gpu_failures: one row a shape of pods that found no node, most pods first.
+    # k8slab.analysis.fgd.gpu.gpu_failures: one row per shape of unschedulable pods, most frequent first.
     "gpu.failures": _FAILED_SHAPES,
-    # Reproduction.results: one row a run, with the columns of the published by_seed.csv.
+    # Reproduction.results: one row per run, with the columns of the published by_seed.csv.
     "reproduction.results": (
         *_REPRODUCED,
-        *(Column(f"alloc_{load}", "float64", "% of GPUs", f"allocated while {load} % of the GPUs have been asked for; "
-                 "missing where no pod arrived about then") for load in (100, 130)),
+        *(Column(f"alloc_{load}", "float64", "% of GPUs", f"allocated GPUs at load {load} %; "
+                 "missing if no pod arrived near this load") for load in (100, 130)),
         *(Column(f"frag_amount_{load}", "float64", "% of GPUs", f"fragmented at load {load} %")
           for load in (50, 100, 130)),
         *(Column(f"frag_ratio_{load}", "float64", "% of idle GPUs", f"fragmented at load {load} %")
           for load in (50, 100, 130)),
-        Column("failed_pods", "int64", "count", "pods that found no node"),
-        Column("failed_pods_by_100", "int64", "count", "those among them that came up to load 100 %"),
+        Column("failed_pods", "int64", "count", "unschedulable pods"),
+        Column("failed_pods_by_100", "int64", "count", "unschedulable pods that arrived at a load of up to 100 %"),
         Column("pods_submitted", "int64", "count", "pods that arrived"),
     ),
-    # Reproduction.curves: one row a run and load.
+    # Reproduction.curves: one row per run and load.
     "reproduction.curves": (
         *_REPRODUCED,
-        Column("load", "int64", "% of GPUs", "asked for so far, whole"),
-        Column("allocation", "float64", "% of GPUs", "allocated; missing where no pod arrived about then"),
-        Column("frag_amount", "float64", "% of GPUs", "fragmented: expected to be of no use to a typical pod"),
-        Column("frag_ratio", "float64", "% of idle GPUs", "fragmented"),
+        Column("load", "int64", "% of GPUs", "cumulative GPU demand, rounded to a whole percent"),
+        Column("allocation", "float64", "% of GPUs", "allocated GPUs; missing if no pod arrived near this load"),
+        Column("frag_amount", "float64", "% of GPUs", "fragmented GPUs: the expected capacity that a typical pod "
+               "cannot use"),
+        Column("frag_ratio", "float64", "% of idle GPUs", "fragmented share of idle GPUs"),
     ),
-    # Reproduction.failures: one row a run and shape of pods that found no node, most pods first.
+    # Reproduction.failures: one row per run and shape of unschedulable pods, most frequent first.
     "reproduction.failures": (
         *_REPRODUCED,
         *_FAILED_SHAPES,
     ),
-    # Reproduction.differences: one row a policy and curve; empty where nothing published is at hand.
+    # Reproduction.differences: one row per policy and curve; empty without published values.
     "reproduction.differences": (
         POLICY,
         Column("curve", "string", "", "allocation, frag_amount or frag_ratio"),
-        Column("runs", "int64", "count", "runs that both have"),
-        Column("compared", "int64", "count", "values that both have"),
-        Column("equal", "int64", "count", "those among them that are equal"),
-        Column("largest", "float64", "as the curve", "largest difference"),
+        Column("runs", "int64", "count", "runs in both the reproduction and the published data"),
+        Column("compared", "int64", "count", "values compared"),
+        Column("equal", "int64", "count", "values that match"),
+        Column("largest", "float64", "as the curve", "largest absolute difference"),
         Column("gap", "float64", "as the curve", "difference of the means at load 100 %"),
-        Column("spread", "float64", "as the curve", "its standard error; missing for a single seed"),
+        Column("spread", "float64", "as the curve", "standard error of gap; missing for a single seed"),
     ),
 }

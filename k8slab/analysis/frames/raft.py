@@ -1,4 +1,4 @@
-"""The Raft laboratory."""
+"""Columns of the frames of Raft experiments."""
 
 from __future__ import annotations
 
@@ -7,87 +7,89 @@ from typing import Final
 from k8slab.analysis.frames.column import Column
 
 CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
-    # LabRun: what happened in one schedule of the Raft laboratory.
+    # LabRun: the results of one fault schedule.
     "raft.events": (
-        Column("at_ns", "int64", "ns", "virtual time"),
-        Column("event", "string", "", "action (a fault, a change), role, request or answer"),
-        Column("member", "string", "", "whose it is; empty where that means nothing"),
-        Column("term", "int64", "", "of a role; 0 elsewhere"),
-        Column("detail", "string", "", "the action, the role, or who asked what"),
+        Column("at_ns", "int64", "ns", "simulated time"),
+        Column("event", "string", "", "action (a fault or a membership change), role, request or answer"),
+        Column("member", "string", "", "member concerned; empty if not applicable"),
+        Column("term", "int64", "", "term of a role event; 0 for other events"),
+        Column("detail", "string", "", "the action, the new role, or the client and its request"),
     ),
     "raft.roles": (
-        Column("at_ns", "int64", "ns", "from when on a member has this role in this term"),
-        Column("member", "string", "", "who"),
+        Column("at_ns", "int64", "ns", "time when the member entered this role and term"),
+        Column("member", "string", "", "member name"),
         Column("role", "string", "", "follower, pre_candidate, candidate, leader or down"),
-        Column("term", "int64", "", "in which term"),
+        Column("term", "int64", "", "Raft term"),
     ),
     "raft.elections": (
-        Column("term", "int64", "", "the term that was won"),
-        Column("leader", "string", "", "who won it"),
-        Column("stood_ns", "int64", "ns", "since when it had been a candidate, in this term or earlier ones"),
-        Column("elected_ns", "int64", "ns", "when it won"),
-        Column("without_leader_ns", "int64", "ns", "how long nobody had led before; 0 if somebody still did"),
+        Column("term", "int64", "", "term of the election"),
+        Column("leader", "string", "", "elected member"),
+        Column("stood_ns", "int64", "ns", "time when the member became a candidate, in this term or an earlier one"),
+        Column("elected_ns", "int64", "ns", "time when the member was elected"),
+        Column("without_leader_ns", "int64", "ns", "duration of the preceding leaderless interval; 0 if another member "
+               "was still leader"),
     ),
     "raft.messages": (
-        Column("sent_ns", "int64", "ns", "when it left"),
-        Column("arrived_ns", "int64", "ns", "when it arrives; -1 if it was lost"),
-        Column("source", "string", "", "who sent it"),
-        Column("target", "string", "", "to whom"),
-        Column("kind", "string", "", "append, vote, heartbeat and so on, and their answers"),
+        Column("sent_ns", "int64", "ns", "send time"),
+        Column("arrived_ns", "int64", "ns", "delivery time; -1 if the message was lost"),
+        Column("source", "string", "", "sender"),
+        Column("target", "string", "", "recipient"),
+        Column("kind", "string", "", "message type, such as append, vote, heartbeat or a response"),
         Column("term", "int64", "", "the sender's term"),
     ),
     "raft.commits": (
         Column("at_ns", "int64", "ns", "when the member applied the entry"),
-        Column("member", "string", "", "who"),
-        Column("index", "int64", "", "the entry's place in the log"),
+        Column("member", "string", "", "member name"),
+        Column("index", "int64", "", "log index of the entry"),
         Column("term", "int64", "", "the entry's term"),
     ),
     "raft.operations": (
-        Column("client", "int64", "", "the client's number"),
-        Column("kind", "string", "", "put, append, get"),
-        Column("key", "string", "", "of the key-value store"),
-        Column("argument", "any", "", "what was put or appended"),
-        Column("answer", "any", "", "the key's values afterwards; missing if there was no answer"),
-        Column("invoked_ns", "int64", "ns", "when it was asked for the first time"),
-        Column("returned_ns", "int64", "ns", "when it was answered; -1 if never"),
+        Column("client", "int64", "", "client ID"),
+        Column("kind", "string", "", "put, append or get"),
+        Column("key", "string", "", "key in the key-value store"),
+        Column("argument", "any", "", "value that was put or appended"),
+        Column("answer", "any", "", "values of the key after the operation; missing if there was no response"),
+        Column("invoked_ns", "int64", "ns", "time of the first attempt"),
+        Column("returned_ns", "int64", "ns", "response time; -1 if there was no response"),
     ),
     "raft.leadership": (
-        Column("from_ns", "int64", "ns", "beginning of a time in which the same members led"),
-        Column("until_ns", "int64", "ns", "its end"),
-        Column("leader", "string", "", "who led, several by commas; missing where nobody did"),
-        Column("leaders", "int64", "count", "how many led, in different terms"),
+        Column("from_ns", "int64", "ns", "start of an interval with a constant set of leaders"),
+        Column("until_ns", "int64", "ns", "end of the interval"),
+        Column("leader", "string", "", "leaders, joined by commas; missing if there was no leader"),
+        Column("leaders", "int64", "count", "number of leaders, each in a different term"),
     ),
     "raft.commit_latency": (
-        Column("client", "int64", "", "the client's number"),
+        Column("client", "int64", "", "client ID"),
         Column("kind", "string", "", "put or append"),
-        Column("key", "string", "", "of the key-value store"),
-        Column("invoked_ns", "int64", "ns", "when it was asked for the first time"),
-        Column("latency_ns", "int64", "ns", "from then until it was answered"),
+        Column("key", "string", "", "key in the key-value store"),
+        Column("invoked_ns", "int64", "ns", "time of the first attempt"),
+        Column("latency_ns", "int64", "ns", "time from the first attempt to the response"),
     ),
-    # Elections.to_frame(): one row a trial.
+    # Elections.to_frame(): one row per trial.
     "raft.trials": (
-        Column("trial", "int64", "", "its number; with the seed it can be played again"),
-        Column("time", "float64", "the setup's unit, ms", "when it was over; infinite if not within the horizon"),
-        Column("term", "int64", "", "of the last leader, 0 without"),
-        Column("served_share", "float64", "share", "of the time in which a leader had a majority in its term"),
-        Column("candidacies", "int64", "count", "terms that were begun"),
+        Column("trial", "int64", "", "trial number, which together with the seed reproduces the trial"),
+        Column("time", "float64", "the setup's unit, ms", "completion time; infinite if the trial did not finish "
+               "within the horizon"),
+        Column("term", "int64", "", "term of the last leader; 0 if there was none"),
+        Column("served_share", "float64", "share", "fraction of the time in which a leader had a majority in its term"),
+        Column("candidacies", "int64", "count", "terms started"),
         Column("leaders", "int64", "count", "elections won"),
     ),
-    # Replication.to_frame(): one row a write.
+    # Replication.to_frame(): one row per write.
     "raft.writes": (
-        Column("write", "int64", "", "its number, in the order of the answers"),
-        Column("latency_ms", "float64", "ms", "from a client's asking to its being answered"),
-        Column("answered_ms", "float64", "ms", "when, since the leader's election"),
+        Column("write", "int64", "", "write number, in response order"),
+        Column("latency_ms", "float64", "ms", "time from the client's request to the response"),
+        Column("answered_ms", "float64", "ms", "response time, measured from the leader's election"),
     ),
-    # Ablation.frame: one row a condition, level, set of switches and metric.
+    # Ablation.frame: one row per condition, level, option set and metric.
     "raft.ablation": (
         Column("condition", "string", "", "loss, deaf member, cut link or clock drift"),
-        Column("level_percent", "float64", "percent", "how bad it is"),
-        Column("switches", "string", "", "neither, pre-vote, check-quorum or both"),
+        Column("level_percent", "float64", "percent", "severity of the condition"),
+        Column("switches", "string", "", "enabled Raft options: neither, pre-vote, check-quorum or both"),
         Column("metric", "string", "", "unserved_percent, leaders_per_minute or candidacies_per_minute"),
-        Column("mean", "float64", "as the metric", "over the trials"),
-        Column("low", "float64", "as the metric", "lower end of the mean's 95 % bootstrap interval"),
-        Column("high", "float64", "as the metric", "its upper end"),
-        Column("trials", "int64", "count", "clusters played, each with its own dice"),
+        Column("mean", "float64", "as the metric", "mean over the trials"),
+        Column("low", "float64", "as the metric", "lower bound of the 95 % bootstrap confidence interval of the mean"),
+        Column("high", "float64", "as the metric", "upper bound of the interval"),
+        Column("trials", "int64", "count", "number of independent trials"),
     ),
 }

@@ -1,4 +1,4 @@
-"""A simulated run: its pods and nodes, and what its control loops did."""
+"""Columns of the frames of a simulation run: pods, nodes and controller actions."""
 
 from __future__ import annotations
 
@@ -7,169 +7,179 @@ from typing import Final
 from k8slab.analysis.frames.column import UNITS, Column
 
 RUNNING: Final[dict[str, tuple[Column, ...]]] = {
-    # Run.frames.pods: one row a pod that came, in the order their rows were given.
+    # Run.frames.pods: one row per pod that arrived, in pod row order.
     "run_pods": (
         Column("pod", "string", "", "the pod's name"),
         Column("namespace", "string", "", "the pod's namespace"),
-        Column("workload", "string", "", "the deployment, job or daemon set it belongs to; missing for bare pods"),
-        Column("node", "string", "", "where it was last; missing if it never had a node"),
+        Column("workload", "string", "", "owning Deployment, StatefulSet, Job or DaemonSet; missing for standalone "
+               "pods"),
+        Column("node", "string", "", "last node of the pod; missing if it was never bound"),
         Column("outcome", "string", "", "pending, running, succeeded, failed, or removed"),
-        Column("arrived_s", "float64", "s", "when it came"),
-        Column("bound_s", "float64", "s", "when it was first bound; missing if it wasn't"),
-        Column("ended_s", "float64", "s", "when it ended or was removed; missing if it is still there"),
-        Column("pending_s", "float64", "s", "how long it waited for a node, all waits added up"),
-        Column("restarts", "int64", "count", "how often its containers were started again"),
-        Column("evictions", "int64", "count", "how often it lost its node and waited again"),
-        Column("priority", "int64", "", "higher goes first"),
-        Column("<amount>", "int64", UNITS, "the pod's request; every resource but pods"),
+        Column("arrived_s", "float64", "s", "arrival time"),
+        Column("bound_s", "float64", "s", "time of the first binding; missing if the pod was never bound"),
+        Column("ended_s", "float64", "s", "time when the pod finished or was removed; missing if neither happened"),
+        Column("pending_s", "float64", "s", "total time that the pod was pending"),
+        Column("restarts", "int64", "count", "container restarts"),
+        Column("evictions", "int64", "count", "times that the pod lost its node and became pending again"),
+        Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
+        Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
     ),
-    # Run.frames.nodes: one row a node.
+    # Run.frames.nodes: one row per node.
     "run_nodes": (
         Column("node", "string", "", "the node's name"),
-        Column("zone", "string", "", "the node's zone; missing where it has none"),
-        Column("state", "string", "", "ready, not_ready, unknown or cordoned, at the end"),
-        Column("ready_s", "float64", "s", "how long it was ready and not cordoned"),
-        Column("pods_bound", "int64", "count", "pods that were bound to it"),
-        Column("pods_evicted", "int64", "count", "pods that lost it and waited again"),
-        Column("<resource>_requested_percent", "float64", "percent", "requested by its pods, of allocatable: the mean "
-               "over the run's time"),
+        Column("zone", "string", "", "the node's zone; missing if it has none"),
+        Column("state", "string", "", "final state: ready, not_ready, unknown or cordoned"),
+        Column("ready_s", "float64", "s", "total time that the node was ready and not cordoned"),
+        Column("pods_bound", "int64", "count", "pods bound to the node"),
+        Column("pods_evicted", "int64", "count", "pods that lost the node and became pending again"),
+        Column("<resource>_requested_percent", "float64", "percent", "requests as a share of allocatable capacity, "
+               "averaged over the run"),
     ),
-    # Run.frames.utilization: one row a bin of time, each value its mean over the bin, by how long it lasted.
+    # Run.frames.utilization: one row per time bin. Values are time-weighted means over the bin.
     "run_utilization": (
-        Column("start_ns", "int64", "ns", "when the bin begins"),
-        Column("end_ns", "int64", "ns", "when it ends"),
-        Column("pods_running", "float64", "pods", "pods that hold a node"),
-        Column("pods_pending", "float64", "pods", "pods that wait for one"),
+        Column("start_ns", "int64", "ns", "start of the bin"),
+        Column("end_ns", "int64", "ns", "end of the bin"),
+        Column("pods_running", "float64", "pods", "pods bound to a node"),
+        Column("pods_pending", "float64", "pods", "pending pods"),
         Column("nodes_ready", "float64", "nodes", "nodes that are ready and not cordoned"),
-        Column("<resource>_requested_percent", "float64", "percent", "requested by pods, of what ready nodes have"),
-        Column("<resource>_used_percent", "float64", "percent", "used by pods, of what ready nodes have"),
+        Column("<resource>_requested_percent", "float64", "percent", "requests as a share of the allocatable capacity "
+               "of ready nodes"),
+        Column("<resource>_used_percent", "float64", "percent", "usage as a share of the allocatable capacity of ready "
+               "nodes"),
     ),
-    # Run.frames.events: one row an event that no other table tells.
+    # Run.frames.events: one row per event that no other table records.
     "run_events": (
-        Column("time_ns", "int64", "ns", "when"),
-        Column("controller", "string", "", "the loop that tells it"),
-        Column("event", "string", "", "what: FailedScheduling, ..."),
-        Column("pod", "string", "", "the pod; missing where none is meant"),
-        Column("node", "string", "", "the node; missing where none is meant"),
-        Column("detail", "string", "", "more about it, for people"),
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("controller", "string", "", "controller that emitted the event"),
+        Column("event", "string", "", "event reason, such as FailedScheduling"),
+        Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
+        Column("node", "string", "", "node name; missing if the row does not concern a node"),
+        Column("detail", "string", "", "event message"),
     ),
-    # Run.summary(): one row a metric.
+    # Run.summary(): one row per metric.
     "run_summary": (
-        Column("metric", "string", "", "what was counted or measured"),
-        Column("value", "float64", "as unit says", "how much; missing where there was nothing to measure"),
-        Column("unit", "string", "", "count, s, pods, nodes or percent"),
+        Column("metric", "string", "", "metric name"),
+        Column("value", "float64", "as unit says", "value of the metric; missing if it is undefined"),
+        Column("unit", "string", "", "unit of the metric, such as count, s, pods, nodes or percent"),
     ),
-    # Run.frames.healing: one row a pod or node that something was done about, in order.
+    # Run.frames.healing: one row per action on a pod or node, in time order.
     "run_healing": (
-        Column("time_ns", "int64", "ns", "when, in virtual time"),
+        Column("time_ns", "int64", "ns", "simulated time"),
         Column("action", "string", "", "restart, end, evict, preempt, refuse, drain, drained or uncordon"),
-        Column("reason", "string", "", "Error, OOMKilled, a failed probe, taint KEY, preempted by POD, a drain's"),
-        Column("pod", "string", "", "the pod; missing where a node is meant"),
-        Column("node", "string", "", "its node, or the node that is meant"),
-        Column("success", "bool", "", "whether it was done; False for an eviction that was refused"),
-        Column("detail", "string", "", "the wait before a restart, or why an eviction was refused"),
+        Column("reason", "string", "", "Error, OOMKilled, a failed probe, taint KEY, preempted by POD, or the reason "
+               "for a drain"),
+        Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
+        Column("node", "string", "", "the affected node, or the node of the pod"),
+        Column("success", "bool", "", "the action was carried out; False for a rejected eviction"),
+        Column("detail", "string", "", "the backoff before a restart, or the reason that an eviction was rejected"),
     ),
-    # Run.frames.health: one row a change of what a detector or a readiness probe holds.
+    # Run.frames.health: one row per condition change reported by a failure detector or a readiness probe.
     "run_health": (
-        Column("time_ns", "int64", "ns", "when, in virtual time"),
-        Column("detector", "string", "", "the detector's kind, or readiness"),
-        Column("node", "string", "", "the node"),
-        Column("pod", "string", "", "the pod; missing where the node is meant"),
-        Column("condition", "string", "", "Unknown or Ready of a node, NotReady or Ready of a pod"),
-        Column("truth", "string", "", "whether the node was up or down then; empty of a pod"),
-        Column("since_ns", "int64", "ns", "since when it held the other before"),
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("detector", "string", "", "detector kind, or readiness for a probe"),
+        Column("node", "string", "", "node name"),
+        Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
+        Column("condition", "string", "", "new condition: Unknown or Ready for a node, NotReady or Ready for a pod"),
+        Column("truth", "string", "", "actual state of the node, up or down; empty for a pod"),
+        Column("since_ns", "int64", "ns", "time when the previous condition began"),
         Column("reason", "string", "", "NodeStatusUnknown, or the probe"),
     ),
-    # Run.frames.faults: one row a fault that happened, of nodes first.
+    # Run.frames.faults: one row per injected fault, node faults first.
     "run_faults": (
-        Column("start_ns", "int64", "ns", "when it began, in virtual time"),
-        Column("end_ns", "int64", "ns", "when it was over, the run's end at the latest"),
-        Column("fault", "string", "", "the fault's name, or what ended a container"),
-        Column("node", "string", "", "the node"),
-        Column("pod", "string", "", "the pod; missing where the node is meant"),
-        Column("detail", "string", "", "down, silent, late by how long or slow by which factor; empty of a pod"),
+        Column("start_ns", "int64", "ns", "start of the fault, in simulated time"),
+        Column("end_ns", "int64", "ns", "end of the fault, or the end of the run"),
+        Column("fault", "string", "", "fault name, or the reason that a container terminated"),
+        Column("node", "string", "", "node name"),
+        Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
+        Column("detail", "string", "", "effect on the node: down, silent, late (with the delay) or slow (with the "
+               "factor); empty for a pod"),
     ),
-    # Run.frames.availability: one row each time that a number changes, by workload and then by time.
+    # Run.frames.availability: one row per change of either count, sorted by workload and then by time.
     "run_availability": (
-        Column("time_s", "float64", "s", "from when on, in virtual time"),
-        Column("workload", "string", "", "the deployment, job or daemon set"),
-        Column("ready", "int64", "count", "its pods that the cluster held to be ready, and that weren't told to leave"),
-        Column("serving", "int64", "count", "those whose node was really up"),
+        Column("time_s", "float64", "s", "simulated time of the change"),
+        Column("workload", "string", "", "workload name"),
+        Column("ready", "int64", "count", "pods that were reported as ready and were not terminating"),
+        Column("serving", "int64", "count", "ready pods whose node was actually up"),
     ),
-    # Run.frames.detectors: one row a failure detector, the one that acted first.
+    # Run.frames.detectors: one row per failure detector, the active one first.
     "run_detectors": (
-        Column("detector", "string", "", "its kind, or the name it was given"),
-        Column("acted", "bool", "", "whether the run went by it; the others only watched"),
-        Column("outages", "int64", "count", "times that a node was down"),
-        Column("found", "int64", "count", "outages of which it suspected the node"),
-        Column("suspicions", "int64", "count", "times that it suspected a node"),
-        Column("right", "int64", "count", "suspicions of a node that was down at some time of them"),
-        Column("wrong", "int64", "count", "suspicions of a node that was up all the time"),
-        Column("precision", "float64", "share", "right of suspicions; missing where there were none"),
-        Column("recall", "float64", "share", "found of outages; missing where there were none"),
-        Column("delay_mean_s", "float64", "s", "from an outage's beginning to its suspicion; missing where none was "
-               "found"),
-        Column("delay_median_s", "float64", "s", "the same, median"),
-        Column("delay_p95_s", "float64", "s", "the same, 95th percentile"),
-        Column("delay_max_s", "float64", "s", "the same, longest"),
-        Column("wrong_s", "float64", "node s", "how long it suspected nodes that were up, summed over nodes"),
-        Column("moved", "float64", "count", "pods that were evicted by taint; missing unless it acted, as all below"),
-        Column("moved_for_nothing", "float64", "count", "those whose node was up"),
-        Column("lost_pod_s", "float64", "pod s", "from each eviction until the pod, or what its workload made for it, "
-               "was bound and had started up"),
-        Column("lost_pod_s_for_nothing", "float64", "pod s", "the same of those whose node was up"),
-        Column("work_lost_s_for_nothing", "float64", "pod s", "how long the containers of those had run"),
+        Column("detector", "string", "", "detector name, or its kind if it has no name"),
+        Column("acted", "bool", "", "the detector controlled the run; the others only observed"),
+        Column("outages", "int64", "count", "node outages"),
+        Column("found", "int64", "count", "outages detected"),
+        Column("suspicions", "int64", "count", "times that the detector suspected a node"),
+        Column("right", "int64", "count", "true positives: the node was down at some time during the suspicion"),
+        Column("wrong", "int64", "count", "false positives: the node was up throughout the suspicion"),
+        Column("precision", "float64", "share", "right divided by suspicions; missing without suspicions"),
+        Column("recall", "float64", "share", "found divided by outages; missing without outages"),
+        Column("delay_mean_s", "float64", "s", "mean time from the start of an outage to its detection; missing if "
+               "none was detected"),
+        Column("delay_median_s", "float64", "s", "median detection delay"),
+        Column("delay_p95_s", "float64", "s", "95th percentile of the detection delay"),
+        Column("delay_max_s", "float64", "s", "maximum detection delay"),
+        Column("wrong_s", "float64", "node s", "time that nodes were suspected while up, summed over the nodes"),
+        Column("moved", "float64", "count", "pods evicted by a taint; this and the following columns are missing "
+               "unless the detector acted"),
+        Column("moved_for_nothing", "float64", "count", "pods evicted from a node that was up"),
+        Column("lost_pod_s", "float64", "pod s", "total time from each eviction until the pod or its replacement was "
+               "bound and had started"),
+        Column("lost_pod_s_for_nothing", "float64", "pod s", "lost_pod_s for pods evicted from a node that was up"),
+        Column("work_lost_s_for_nothing", "float64", "pod s", "container run time lost by pods evicted from a node "
+               "that was up"),
     ),
-    # Run.frames.detections: one row an outage of a node and detector.
+    # Run.frames.detections: one row per node outage and detector.
     "run_detections": (
-        Column("detector", "string", "", "its kind, or the name it was given"),
+        Column("detector", "string", "", "detector name, or its kind if it has no name"),
         Column("node", "string", "", "the node that was down"),
-        Column("down_s", "float64", "s", "when the outage began, in virtual time"),
-        Column("up_s", "float64", "s", "when it was over, the run's end at the latest"),
-        Column("found_s", "float64", "s", "when the detector suspected the node; missing where it didn't"),
-        Column("delay_s", "float64", "s", "found less down"),
+        Column("down_s", "float64", "s", "start of the outage, in simulated time"),
+        Column("up_s", "float64", "s", "end of the outage, or the end of the run"),
+        Column("found_s", "float64", "s", "detection time; missing if the outage was not detected"),
+        Column("delay_s", "float64", "s", "found_s minus down_s"),
     ),
-    # Run.frames.commits: one row a turn of a loop that the store committed.
+    # Run.frames.commits: one row per controller step that the store committed.
     "run_commits": (
-        Column("asked_ns", "int64", "ns", "when the loop was due, in virtual time"),
-        Column("committed_ns", "int64", "ns", "when a majority of the store's members had it, and it took effect"),
-        Column("latency_ms", "float64", "ms", "committed less asked, waiting for a leader included"),
-        Column("controller", "string", "", "the loop's name"),
-        Column("writes", "int64", "count", "verbs that it carried out"),
-        Column("retries", "int64", "count", "how often it was lost with a leader and asked for again"),
+        Column("asked_ns", "int64", "ns", "simulated time when the controller was due to run"),
+        Column("committed_ns", "int64", "ns", "time when a majority of the store's members had persisted the write, "
+               "and it took effect"),
+        Column("latency_ms", "float64", "ms", "committed_ns minus asked_ns, including any wait for a leader"),
+        Column("controller", "string", "", "controller name"),
+        Column("writes", "int64", "count", "state mutations in the commit"),
+        Column("retries", "int64", "count", "retries after the loss of a leader"),
     ),
-    # Run.frames.leaderless: one row a time in which nobody led the store.
+    # Run.frames.leaderless: one row per interval in which the store had no leader.
     "run_leaderless": (
-        Column("start_ns", "int64", "ns", "virtual time"),
-        Column("end_ns", "int64", "ns", "virtual time, the run's end at the latest"),
-        Column("lasted_s", "float64", "s", "end less start"),
+        Column("start_ns", "int64", "ns", "start of the interval, in simulated time"),
+        Column("end_ns", "int64", "ns", "end of the interval, or the end of the run"),
+        Column("lasted_s", "float64", "s", "duration of the interval"),
         Column("cause", "string", "", "leader lost, or quorum lost"),
     ),
-    # Run.frames.scaling: one row a step of an autoscaler, and a change of why it can't do what its metrics want.
+    # Run.frames.scaling: one row per scaling event, and per change in the reason that scaling is blocked or limited.
     "run_scaling": (
-        Column("time_ns", "int64", "ns", "virtual time"),
-        Column("autoscaler", "string", "", "its name"),
-        Column("workload", "string", "", "whose replicas it sets"),
-        Column("replicas", "int64", "count", "that the workload should have had until then"),
-        Column("desired", "int64", "count", "that it should have from then on"),
-        Column("proposed", "int64", "count", "by the metric that wants most, before windows and limits"),
-        Column("metric", "string", "", "that metric; empty where none could be had"),
-        Column("utilization_percent", "float64", "% of requests", "what it saw; missing unless it is relative to them"),
-        Column("able", "string", "", "reason of the condition AbleToScale"),
-        Column("active", "string", "", "reason of the condition ScalingActive; empty if it isn't known"),
-        Column("limited", "string", "", "reason of the condition ScalingLimited; empty if it isn't known"),
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("autoscaler", "string", "", "autoscaler name"),
+        Column("workload", "string", "", "scaled workload"),
+        Column("replicas", "int64", "count", "desired replicas before this decision"),
+        Column("desired", "int64", "count", "desired replicas after this decision"),
+        Column("proposed", "int64", "count", "largest replica count proposed by any metric, before stabilization and "
+               "limits"),
+        Column("metric", "string", "", "metric with the largest proposal; empty if no metric was available"),
+        Column("utilization_percent", "float64", "% of requests", "observed utilization; missing unless the metric is "
+               "relative to requests"),
+        Column("able", "string", "", "reason of the AbleToScale condition"),
+        Column("active", "string", "", "reason of the ScalingActive condition; empty if unknown"),
+        Column("limited", "string", "", "reason of the ScalingLimited condition; empty if unknown"),
     ),
-    # Run.frames.autoscaling: one row an autoscaler, metric and sampled instant.
+    # Run.frames.autoscaling: one row per autoscaler, metric and sample time.
     "run_autoscaling": (
-        Column("time_ns", "int64", "ns", "virtual time"),
-        Column("autoscaler", "string", "", "its name"),
-        Column("workload", "string", "", "whose replicas it sets"),
-        Column("replicas", "int64", "count", "that the workload should have had until then"),
-        Column("desired", "int64", "count", "that it should have from then on"),
-        Column("ready", "int64", "count", "pods that are ready"),
-        Column("metric", "string", "", "what it looked at"),
-        Column("value", "float64", "unit", "what it saw; missing where it couldn't be had"),
-        Column("target", "float64", "unit", "what it should be"),
-        Column("unit", "string", "", "of value and target; empty for a number"),
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("autoscaler", "string", "", "autoscaler name"),
+        Column("workload", "string", "", "scaled workload"),
+        Column("replicas", "int64", "count", "desired replicas before this decision"),
+        Column("desired", "int64", "count", "desired replicas after this decision"),
+        Column("ready", "int64", "count", "ready pods"),
+        Column("metric", "string", "", "metric name"),
+        Column("value", "float64", "unit", "observed value; missing if the metric was unavailable"),
+        Column("target", "float64", "unit", "target value"),
+        Column("unit", "string", "", "unit of value and target; empty if dimensionless"),
     ),
 }

@@ -1,4 +1,4 @@
-"""What is placed, where, and why: clusters, workloads, placements, queues and the journal."""
+"""Columns of the frames for clusters, workloads, placements, scheduling queues and the journal."""
 
 from __future__ import annotations
 
@@ -7,168 +7,178 @@ from typing import Final
 from k8slab.analysis.frames.column import UNITS, Column
 
 _REQUESTED: Final = Column(
-    "<resource>_requested[_unit]", "int64", UNITS, "sum of the requests of the pods there, bound before or placed, "
-    "and of foreign usage")
+    "<resource>_requested[_unit]", "int64", UNITS, "total requests of previously bound and newly placed pods, plus "
+    "usage not attributed to a pod")
 _USAGE: Final = (
     _REQUESTED,
-    Column("<resource>_allocatable[_unit]", "int64", UNITS, "what pods may use there"),
-    Column("<resource>_utilization_percent", "float64", "percent", "requested of allocatable; missing where "
-           "nothing is allocatable"),
+    Column("<resource>_allocatable[_unit]", "int64", UNITS, "allocatable capacity"),
+    Column("<resource>_utilization_percent", "float64", "percent", "requests as a share of allocatable capacity; "
+           "missing if that is 0"),
 )
 _SHARE: Final = (
     _REQUESTED,
-    Column("<resource>_of_cluster_percent", "float64", "percent", "requested of what the whole cluster has "
-           "allocatable; missing where it has none"),
+    Column("<resource>_of_cluster_percent", "float64", "percent", "requests as a share of the cluster's allocatable "
+           "capacity; missing if that is 0"),
 )
 _NODES: Final = Column("nodes", "int64", "count", "nodes in the group")
 
 PLACING: Final[dict[str, tuple[Column, ...]]] = {
-    # Cluster.to_frame(): one row a node, in row order.
+    # Cluster.to_frame(): one row per node, in row order.
     "cluster": (
-        Column("node", "string", "", "the node's name, unique"),
-        Column("zone", "string", "", "its label topology.kubernetes.io/zone; missing where it has none"),
-        Column("<amount>", "int64", UNITS, "allocatable: what pods may use"),
+        Column("node", "string", "", "unique node name"),
+        Column("zone", "string", "", "value of the label topology.kubernetes.io/zone; missing if unset"),
+        Column("<amount>", "int64", UNITS, "allocatable capacity"),
         Column("state", "string", "", "ready, not_ready, unknown or cordoned"),
-        Column("taints", "string", "", "key=value:effect, joined by commas; empty where there are none"),
-        Column("images", "string", "", "the images it has, as JSON; missing where it has none", optional=True),
-        Column("label:<label>", "string", "", "the label's value; missing where the node has none"),
-        Column("foreign:<amount>", "int64", UNITS, "usage that no known pod explains, if there is any"),
-        Column("array:<label>", "any", "the user's", "the user's own numbers about the nodes"),
+        Column("taints", "string", "", "key=value:effect, joined by commas; empty if there are none"),
+        Column("images", "string", "", "container images on the node, as JSON; missing if there are "
+               "none", optional=True),
+        Column("label:<label>", "string", "", "label value; missing if the node lacks the label"),
+        Column("foreign:<amount>", "int64", UNITS, "usage not attributed to a pod, if there is any"),
+        Column("array:<label>", "any", "the user's", "user-defined per-node values"),
     ),
-    # Workload.to_frame(): one row a pod, in arrival order.
+    # Workload.to_frame(): one row per pod, in arrival order.
     "workload": (
-        Column("pod", "string", "", "the pod's name, unique"),
-        Column("<amount>", "int64", UNITS, "the pod's request; every resource but pods"),
+        Column("pod", "string", "", "unique pod name"),
+        Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
         Column("namespace", "string", "", "the pod's namespace"),
-        Column("priority", "int64", "", "higher goes first"),
-        Column("tolerations", "string", "", "taints it tolerates, joined by commas; empty where there are none"),
-        Column("spec", "string", "", "what else it says about where it may run, as JSON; missing where nothing",
+        Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
+        Column("tolerations", "string", "", "tolerations, joined by commas; empty if there are none"),
+        Column("spec", "string", "", "other placement constraints and preferences, as JSON; missing if there are none",
                optional=True),
-        Column("leaving", "string", "", "deleted, or preempted to make room; missing where it stays", optional=True),
-        Column("started_ns", "int64", "ns", "when it began to run, since 1970; 2^63 - 1 where it hasn't",
+        Column("leaving", "string", "", "why the pod is terminating: deleted or preempted; missing if it is not "
+               "terminating", optional=True),
+        Column("started_ns", "int64", "ns", "start time since the Unix epoch; 2^63 - 1 if the pod has not started",
                optional=True),
-        Column("arrival_ns", "int64", "ns", "when it arrives, since the beginning", optional=True),
-        Column("duration_ns", "int64", "ns", "how long it runs; 2^63 - 1 for on and on", optional=True),
-        Column("label:<label>", "string", "", "the label's value; missing where the pod has none"),
+        Column("arrival_ns", "int64", "ns", "arrival time since the start of the run", optional=True),
+        Column("duration_ns", "int64", "ns", "run time; 2^63 - 1 if the pod runs indefinitely", optional=True),
+        Column("label:<label>", "string", "", "label value; missing if the pod lacks the label"),
     ),
-    # Placement.to_frame(): one row a pod, in the workload's order.
+    # Placement.to_frame(): one row per pod, in workload order.
     "placement": (
         Column("pod", "string", "", "the pod's name"),
-        Column("node", "string", "", "where it went; missing where no node fitted"),
-        Column("node_row", "int64", "", "the node's row in the cluster; -1 where no node fitted"),
-        Column("arrival", "int64", "count", "how many pods arrived before it"),
-        Column("departure", "int64", "count", "how many pods had arrived when it left its node; -1 if it stayed"),
-        Column("<amount>", "int64", UNITS, "the pod's request; every resource but pods"),
+        Column("node", "string", "", "assigned node; missing if the pod is unschedulable"),
+        Column("node_row", "int64", "", "row of the node in the cluster; -1 if the pod is unschedulable"),
+        Column("arrival", "int64", "count", "number of pods that arrived earlier"),
+        Column("departure", "int64", "count", "number of pods that had arrived when the pod left its node; -1 if it "
+               "stayed"),
+        Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
         Column("namespace", "string", "", "the pod's namespace"),
-        Column("gpu_index", "string", "", "its GPUs on the node, as 0-1; missing where it has none", optional=True),
+        Column("gpu_index", "string", "", "indices of the assigned GPUs, such as 0-1; missing if there are "
+               "none", optional=True),
     ),
-    # Placement.utilization(by=...): one row a node, zone, namespace, or value of a label. A missing
-    # zone, namespace or value is a row of its own (last), so that rows always add up to the cluster.
+    # Placement.utilization(by=...): one row per node, zone, namespace or label value. A missing zone, namespace or
+    # value gets its own last row, so that the rows always sum to the cluster total.
     "utilization.node": (
         Column("node", "string", "", "the node's name"),
-        Column("zone", "string", "", "its zone; missing where it has none"),
+        Column("zone", "string", "", "the node's zone; missing if it has none"),
         *_USAGE,
-        Column("dominant_percent", "float64", "percent", "the node's highest utilization, pods left out"),
-        Column("spread_percent", "float64", "percent", "its highest utilization less its lowest, pods left out"),
+        Column("dominant_percent", "float64", "percent", "the node's highest resource utilization, excluding the pod "
+               "count"),
+        Column("spread_percent", "float64", "percent", "highest minus lowest resource utilization, excluding the pod "
+               "count"),
     ),
     "utilization.zone": (Column("zone", "string", "", "the zone"), _NODES, *_USAGE),
-    "utilization.namespace": (Column("namespace", "string", "", "the namespace; missing for foreign usage"), *_SHARE),
+    "utilization.namespace": (Column("namespace", "string", "", "namespace; missing for unattributed usage"), *_SHARE),
     "utilization.node_label": (Column("label:<label>", "string", "", "the label's value"), _NODES, *_USAGE),
     "utilization.pod_label": (
-        Column("label:<label>", "string", "", "the label's value; missing for pods without it and foreign usage"),
+        Column("label:<label>", "string", "", "label value; missing for pods without the label and for unattributed "
+               "usage"),
         *_SHARE,
     ),
     # analysis.utilization_quantiles(placement)
     "utilization.quantiles": (
-        Column("quantile_percent", "float64", "percent", "this share of the nodes is at or below"),
-        Column("<resource>_utilization_percent", "float64", "percent", "the node's utilization at that rank, nodes "
-               "without the resource left out"),
+        Column("quantile_percent", "float64", "percent", "percentile rank among the nodes"),
+        Column("<resource>_utilization_percent", "float64", "percent", "node utilization at that rank, excluding nodes "
+               "that lack the resource"),
     ),
-    # analysis.utilization_over_time(...): one row a window and group.
+    # analysis.utilization_over_time(...): one row per window and group.
     "utilization.over_time": (
-        Column("start_ns", "int64", "ns", "the window's first instant"),
-        Column("end_ns", "int64", "ns", "the first instant after it"),
-        Column("<group>", "string", "", "what the sums are by; absent for the whole cluster"),
-        Column("<resource>_requested[_unit]", "float64", UNITS, "mean over the window: integral by length"),
-        Column("<resource>_allocatable[_unit]", "int64", UNITS, "what pods may use there, if it was given"),
-        Column("<resource>_utilization_percent", "float64", "percent", "requested of allocatable"),
+        Column("start_ns", "int64", "ns", "start of the window, inclusive"),
+        Column("end_ns", "int64", "ns", "end of the window, exclusive"),
+        Column("<group>", "string", "", "grouping key; absent for cluster totals"),
+        Column("<resource>_requested[_unit]", "float64", UNITS, "time-weighted mean of the requests in the window"),
+        Column("<resource>_allocatable[_unit]", "int64", UNITS, "allocatable capacity, if it was passed"),
+        Column("<resource>_utilization_percent", "float64", "percent", "requests as a share of allocatable capacity"),
     ),
-    # analysis.stranded(placement): one row a node.
+    # analysis.stranded(placement): one row per node.
     "stranded": (
         Column("node", "string", "", "the node's name"),
-        Column("<resource>_free[_unit]", "int64", UNITS, "allocatable less requested, never below 0"),
-        Column("<resource>_stranded[_unit]", "int64", UNITS, "free, but unusable for want of another resource"),
-        Column("<resource>_stranded_percent", "float64", "percent", "stranded of the node's allocatable; missing "
-               "where nothing is allocatable"),
+        Column("<resource>_free[_unit]", "int64", UNITS, "allocatable minus requested, at least 0"),
+        Column("<resource>_stranded[_unit]", "int64", UNITS, "free capacity that is unusable because the node lacks "
+               "another resource"),
+        Column("<resource>_stranded_percent", "float64", "percent", "stranded share of the node's allocatable "
+               "capacity; missing if that is 0"),
     ),
-    # Placement.unschedulable(): one row a distinct request of which some pod found no node, most pods first.
+    # Placement.unschedulable(): one row per distinct request of unschedulable pods, most frequent first.
     "unschedulable": (
-        Column("unplaced", "int64", "count", "pods with this request that found no node"),
-        Column("first_pod", "string", "", "the first of them"),
-        Column("first_arrival", "int64", "count", "how many pods arrived before that one"),
-        Column("<amount>", "int64", UNITS, "the request; every resource but pods"),
-        Column("message", "string", "", "why that first one found none: how many nodes refused it, by reason"),
+        Column("unplaced", "int64", "count", "unschedulable pods with this request"),
+        Column("first_pod", "string", "", "first of these pods"),
+        Column("first_arrival", "int64", "count", "number of pods that arrived before first_pod"),
+        Column("<amount>", "int64", UNITS, "the request, for every resource except pods"),
+        Column("message", "string", "", "why first_pod is unschedulable: the number of rejected nodes per reason"),
     ),
-    # Placement.preempted(): one row a pod that had to go for a more important one, in order.
+    # Placement.preempted(): one row per preemption victim, in order.
     "preempted": (
-        Column("pod", "string", "", "the pod that had to go"),
-        Column("node", "string", "", "where it was"),
-        Column("by", "string", "", "the pod it made room for"),
-        Column("arrival", "int64", "count", "how many pods arrived before that one"),
-        Column("ran_before", "bool", "", "whether it ran before the workload came"),
+        Column("pod", "string", "", "preempted pod"),
+        Column("node", "string", "", "node that the pod was running on"),
+        Column("by", "string", "", "preempting pod"),
+        Column("arrival", "int64", "count", "number of pods that arrived before the preempting pod"),
+        Column("ran_before", "bool", "", "the victim was running before the workload arrived"),
     ),
-    # SchedulingQueue.to_frame(): one row a pod, the active in the order they go, then the other queues.
+    # SchedulingQueue.to_frame(): one row per pod. The active queue is first, in scheduling order.
     "scheduling_queue": (
         Column("pod", "string", "", "the pod's name"),
-        Column("namespace", "string", "", "its namespace"),
+        Column("namespace", "string", "", "the pod's namespace"),
         Column("queue", "string", "", "active, backoff, error, unschedulable, gated or in flight"),
-        Column("attempts", "int64", "count", "how often it was tried"),
-        Column("priority", "int64", "", "higher goes first"),
-        Column("since_ns", "int64", "ns", "when it was added, or came back from its last try"),
-        Column("next_try_ns", "int64", "ns", "when it is let go at the latest; -1 where only an event can do that"),
-        Column("rejected_by", "string", "", "plug-ins that refused it last, joined by commas; empty where none did"),
+        Column("attempts", "int64", "count", "scheduling attempts so far"),
+        Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
+        Column("since_ns", "int64", "ns", "time when the pod was added, or requeued after its last attempt"),
+        Column("next_try_ns", "int64", "ns", "latest time at which the pod leaves this queue; -1 if only an event can "
+               "requeue it"),
+        Column("rejected_by", "string", "", "plugins that rejected the pod in its last attempt, joined by commas; "
+               "empty if there are none"),
     ),
-    # QueuedScheduler.to_frame(): one row a try of a pod, in order; pods that came with gates have one too.
+    # QueuedScheduler.to_frame(): one row per scheduling attempt, in order, and one per pod that arrived gated.
     "scheduling_attempts": (
-        Column("time_ns", "int64", "ns", "when, by the scheduler's clock"),
+        Column("time_ns", "int64", "ns", "time on the scheduler's clock"),
         Column("pod", "string", "", "the pod's name"),
-        Column("namespace", "string", "", "its namespace"),
+        Column("namespace", "string", "", "the pod's namespace"),
         Column("outcome", "string", "", "bound, unschedulable, preempting, error or gated"),
-        Column("node", "string", "", "where it was bound, or which it was promised; missing where neither"),
-        Column("message", "string", "", "why it wasn't bound: the scheduler's event text, or the error"),
-        Column("victims", "string", "", "pods that were made to leave for it, joined by commas; empty where none"),
+        Column("node", "string", "", "bound or nominated node; missing if there is none"),
+        Column("message", "string", "", "why the pod was not bound: the scheduler's event message, or the error"),
+        Column("victims", "string", "", "preempted pods, joined by commas; empty if there are none"),
     ),
-    # Explanation.frame: one row a node, in row order.
+    # Explanation.frame: one row per node, in row order.
     "explanation": (
         Column("node", "string", "", "the node's name"),
-        Column("node_row", "int64", "", "its row in the cluster"),
-        Column("feasible", "bool", "", "no filter refused it"),
-        Column("refused_by", "string", "", "the first plug-in that did; missing where none"),
-        Column("reason", "string", "", "in that plug-in's words, several joined by commas; missing where none"),
-        Column("total", "float64", "score", "sum of the weighted scores; missing where refused"),
-        Column("<plugin>:raw", "float64", "score", "as the plug-in gave it; missing where refused, and where the "
-               "plug-in had nothing to say of this pod"),
-        Column("<plugin>:normalized", "float64", "score", "after its normalisation"),
-        Column("<plugin>:weighted", "float64", "score", "normalised, times the plug-in's weight"),
+        Column("node_row", "int64", "", "row of the node in the cluster"),
+        Column("feasible", "bool", "", "the node passed all filters"),
+        Column("refused_by", "string", "", "first plugin that rejected the node; missing for feasible nodes"),
+        Column("reason", "string", "", "reasons from that plugin, joined by commas; missing for feasible nodes"),
+        Column("total", "float64", "score", "sum of the weighted scores; missing for rejected nodes"),
+        Column("<plugin>:raw", "float64", "score", "score before normalization; missing for rejected nodes, and if the "
+               "plugin skipped this pod"),
+        Column("<plugin>:normalized", "float64", "score", "score after normalization"),
+        Column("<plugin>:weighted", "float64", "score", "normalized score times the plugin's weight"),
     ),
-    # SmallestChange.frame: one row a change and constraint; those of one change must be lifted together.
+    # SmallestChange.frame: one row per change and constraint. The constraints of a change must be relaxed together.
     "smallest_change": (
-        Column("change", "int64", "", "its number, from 0: those that open most nodes first"),
-        Column("constraint", "string", "", "the kind: taint, request, node selector, spread, ..."),
-        Column("what", "string", "", "which one"),
-        Column("cut", "int64", "as in unit", "by how much less must be asked on the best node; of pods how many more "
-               "it must allow; 0 for what is no amount"),
-        Column("unit", "string", "", "milli, bytes or count; missing for what is no amount"),
-        Column("best_node", "string", "", "the node where the change's cuts are least, by the sum of their shares"),
-        Column("enough_on", "int64", "count", "nodes that the change opens with the cuts of the best node"),
-        Column("nodes", "int64", "count", "nodes that it opens with the cuts that each of them needs"),
+        Column("change", "int64", "", "rank of the change, from 0; changes that make more nodes feasible are first"),
+        Column("constraint", "string", "", "kind of constraint: taint, request, node selector, spread, ..."),
+        Column("what", "string", "", "the specific constraint"),
+        Column("cut", "int64", "as in unit", "request reduction needed on the best node, or for pods the increase in "
+               "its pod limit; 0 if the constraint is not a quantity"),
+        Column("unit", "string", "", "milli, bytes or count; missing if the constraint is not a quantity"),
+        Column("best_node", "string", "", "node that needs the smallest sum of relative reductions"),
+        Column("enough_on", "int64", "count", "nodes that become feasible with the reductions for the best node"),
+        Column("nodes", "int64", "count", "nodes that become feasible if each gets the reductions that it needs"),
     ),
-    # ClusterState.journal.to_frame(): one row a change, in order.
+    # ClusterState.journal.to_frame(): one row per mutation, in order.
     "journal": (
-        Column("time_ns", "int64", "ns", "when, by the state's clock"),
-        Column("verb", "string", "", "what was done: NODE_ADDED, BOUND, ..."),
-        Column("pod_row", "int64", "", "the pod's row; -1 where none is meant"),
-        Column("node_row", "int64", "", "the node's row; -1 where none is meant"),
-        Column("value", "int64", "", "the new code of NODE_STATE, PHASE and FINISHED, else 0"),
+        Column("time_ns", "int64", "ns", "time on the state's clock"),
+        Column("verb", "string", "", "event type: NODE_ADDED, BOUND, ..."),
+        Column("pod_row", "int64", "", "pod row; -1 if the event does not concern a pod"),
+        Column("node_row", "int64", "", "node row; -1 if the event does not concern a node"),
+        Column("value", "int64", "", "the new code for NODE_STATE, PHASE and FINISHED; otherwise 0"),
     ),
 }

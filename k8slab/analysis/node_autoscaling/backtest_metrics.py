@@ -1,4 +1,4 @@
-"""The metrics of a backtest, with their units."""
+"""The metrics of a backtest, with their units and display labels."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -16,4 +16,20 @@ METRICS: Final[Mapping[str, str]] = {
     "nodes_launched": "nodes",
     "nodes_removed": "nodes",
     "pods_never_placed": "pods",
+}
+
+# metric -> (name, display unit)
+LABELS: Final[Mapping[str, tuple[str, str]]] = {
+    "cost": ("node cost", "currency units"),
+    "node_hours": ("node usage", "node-hours"),
+    "pending_mean": ("mean wait time", "s"),
+    "pending_p50": ("median wait time", "s"),
+    "pending_p95": ("p95 wait time", "s"),
+    "pending_p99": ("p99 wait time", "s"),
+    "slo_missed": ("SLO violations", "pods"),
+    "slo_missed_percent": ("SLO violations", "% of pods"),
+    "evictions": ("evictions", "pods"),
+    "nodes_launched": ("nodes launched", "count"),
+    "nodes_removed": ("nodes removed", "count"),
+    "pods_never_placed": ("pods never scheduled", "count"),
 }

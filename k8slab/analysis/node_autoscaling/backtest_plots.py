@@ -1,4 +1,4 @@
-"""Pictures of a backtest: what is paid for against what is waited for."""
+"""Plots of a backtest: the trade-off between node cost and pod wait time."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.analysis import style
-from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
+from k8slab.analysis.node_autoscaling.backtest_metrics import LABELS
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 
 def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:
-    """A point a run, a larger one an autoscaler's mean; the line joins those that none beats in both.
+    """Plot two metrics with a small point per run, a large point per autoscaler mean, and the Pareto front.
 
-    x, y : metrics of the backtest, less being better. UnknownName for one that it hasn't.
+    `x` and `y` are backtest metrics for which lower is better. Raises UnknownName for an unknown metric.
     """
     none_beats = result.pareto(x, y)
     ax = style.new_axes(ax, 7.6, 4.6)
@@ -30,29 +30,15 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
         ax.scatter(mine[x], mine[y], s=14, color=color, alpha=0.45, linewidths=0)
         ax.scatter(means.loc[name, x], means.loc[name, y], s=80, color=color, label=name, zorder=3)
     best = means.loc[none_beats].sort_values(x)
-    ax.plot(best[x], best[y], color=style.FAINT, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1)
-    style.legend(ax, "autoscaler")
+    front_label = "Pareto front" if len(best) > 1 else None
+    ax.plot(best[x], best[y], color=style.FAINT, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1, label=front_label)
+    style.legend(ax)
     right = max(1.0, float(np.nanmax(result.frame[x].to_numpy(), initial=0.0)) * 1.06)
-    # Those that never wait lie on the axis, and would be cut in half there.
+    # The left margin keeps points at zero from being clipped by the axis.
     ax.set_xlim(-0.02 * right, right)
     ax.margins(y=0.12)
-    joined = "; dashed: none is better in both" if len(best) > 1 else ""
     seeds = counted(result.frame["seed"].nunique(), "seed")
-    note = f"{format_duration(result.until_ns)}, {seeds}; small: one, large: their mean{joined}."
-    titles = {name: _spoken(name) for name in (x, y)}
-    return style.finish(
-        ax, style.sentence(f"{titles[y]} against {titles[x]}"), f"{titles[x]} ({METRICS[x]})",
-        f"{titles[y]} ({METRICS[y]})", note=note,
-    )  # fmt: skip
-
-
-def _spoken(metric: str) -> str:
-    """A metric as people say it.
-
-    >>> _spoken("pending_p95"), _spoken("node_hours"), _spoken("slo_missed_percent")
-    ('waiting, 95th percentile', 'node hours', 'SLO missed')
-    """
-    if metric.startswith("pending_p"):
-        return f"waiting, {metric.removeprefix('pending_p')}th percentile"
-    spoken = metric.removesuffix("_percent").replace("pending_", "waiting, ").replace("_", " ")
-    return spoken.replace("slo ", "SLO ")
+    note = f"{format_duration(result.until_ns)} simulated, {seeds}. Small points are runs; large points are means."
+    (x_name, x_unit), (y_name, y_unit) = LABELS[x], LABELS[y]
+    title = f"Trade-off between {y_name} and {x_name}"
+    return style.finish(ax, title, f"{x_name} ({x_unit})", f"{y_name} ({y_unit})", note=note)

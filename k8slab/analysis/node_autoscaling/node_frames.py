@@ -1,4 +1,4 @@
-"""Nodes that came and went in a run: what each cost, and how large the groups were."""
+"""Frames and metrics of autoscaled nodes: their lifetimes, their cost and the sizes of their groups."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _HOUR_NS: Final = 3600 * SECOND_NS
 
 
 def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a node of a group, from its launch until it was gone; see the frame `run_node_intervals`."""
+    """Return one row per node of a node group, from launch to removal (`run_node_intervals`)."""
     cloud = world.parts.get("cloud")
     leases = cloud.leases if cloud is not None else []
     groups = cloud.groups if cloud is not None else ()
@@ -51,7 +51,7 @@ def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.DataFrame:
-    """The groups over time: one row a bin and group, each value its mean by time over the bin."""
+    """Return one row per node group and time bin, with time-weighted means."""
     cloud: Any = world.parts.get("cloud")
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     parts = []
@@ -85,7 +85,7 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
 
 
 def node_metrics(world: World, until_ns: int) -> dict[str, tuple[float, str]]:
-    """What the nodes of groups cost in all; nothing where there are no groups."""
+    """Return the total node cost and scaling counts; empty if the run has no node groups."""
     cloud = world.parts.get("cloud")
     if cloud is None:
         return {}
@@ -104,15 +104,15 @@ def node_metrics(world: World, until_ns: int) -> dict[str, tuple[float, str]]:
 
 
 def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
-    """float64[B]: how many of these spans there are, the mean over each bin."""
+    """Return float64[B], the mean number of open intervals [start, end) in each bin."""
     lengths = np.diff(edges).astype(np.float64)
     return (_lived(start, edges) - _lived(np.maximum(end, start), edges)) / np.where(lengths > 0, lengths, 1.0)
 
 
 def _lived(since: Ints, edges: Ints) -> npt.NDArray[np.float64]:
-    """float64[B]: time of each bin that lies after each of these instants, summed."""
+    """Return float64[B], the time in each bin after each start time, summed over the start times."""
     order = np.sort(since)
-    # Until t: sum of t - since over all that began before.
+    # The integral up to t is the sum of t - start over all start times before t.
     count = np.searchsorted(order, edges)
     sums = np.concatenate([[0.0], np.cumsum(order.astype(np.float64))])[count]
     return np.asarray(np.diff(count * edges.astype(np.float64) - sums))

@@ -1,4 +1,4 @@
-"""A run's nodes over time: how many each group had, and what they cost."""
+"""Plots of node group sizes and node cost over time."""
 
 from __future__ import annotations
 
@@ -16,16 +16,18 @@ from k8slab.errors import InputError
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
-# So many groups have a colour of their own in a picture.
+# The maximum number of node groups that get their own color.
 _APART: Final = 7
 
 
 def node_groups(run: Run, ax: Axes | None = None) -> Axes:
-    """Nodes of each group over time, stacked; those that boot are lighter, and small groups are one where there are
-    many. InputError where no group is."""
+    """Plot the size of each node group over time, stacked. Raises InputError if the run has no node groups.
+
+    Provisioning nodes are drawn lighter. If there are many groups, the smallest are merged.
+    """
     frame = run.frames.node_groups
     if not len(frame):
-        raise InputError("the run has no node groups; wanted a ClusterAutoscaler or Karpenter among its autoscalers")
+        raise InputError("the run has no node groups. Add a ClusterAutoscaler or Karpenter to its autoscalers")
     ax = style.new_axes(ax, 9.0, 4.2)
     first = frame[frame["group"] == frame["group"].iloc[0]]
     edges, scale = time_of(first["start_ns"].to_numpy(), first["end_ns"].to_numpy())
@@ -37,15 +39,16 @@ def node_groups(run: Run, ax: Axes | None = None) -> Axes:
         if coming.any():
             ax.stairs(below + coming, edges, baseline=below, fill=True, color=color, alpha=0.35, linewidth=0)
             below = below + coming
-    style.legend(ax)
+    style.legend(ax, "node group")
     ax.margins(x=0.0)
     ax.set_ylim(0, max(1.0, below.max() * 1.08))
-    note = f"Lighter: launched, not there yet. {note_of(run)}"
-    return style.finish(ax, "Nodes of each group", f"virtual time ({scale})", "nodes", note=note)
+    style.whole_ticks(ax.yaxis)
+    note = f"{note_of(run)} Lighter areas are provisioning nodes."
+    return style.finish(ax, "Node group sizes", f"simulated time ({scale})", "nodes", note=note)
 
 
 def _stacked(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray[Any], npt.NDArray[Any]]]:
-    """(name, nodes there, nodes that boot) of each group that ever had a node; the smaller ones as one, last."""
+    """Return (name, joined nodes, provisioning nodes) per nonempty group, with the merged small groups last."""
     names = list(dict.fromkeys(frame["group"]))
     there, coming = (frame[column].to_numpy().reshape(len(names), bins) for column in ("nodes", "upcoming"))
     size = (there + coming).sum(axis=1)
@@ -54,15 +57,15 @@ def _stacked(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray[Any]
     found = [(names[k], there[k], coming[k]) for k in kept]
     rest = [k for k in used if k not in kept]
     if rest:
-        found.append((f"{len(rest)} smaller ones", there[rest].sum(axis=0), coming[rest].sum(axis=0)))
+        found.append((f"other groups ({len(rest)})", there[rest].sum(axis=0), coming[rest].sum(axis=0)))
     return found
 
 
 def cost(run: Run, ax: Axes | None = None) -> Axes:
-    """What the groups cost an hour, over time. InputError where no group is."""
+    """Plot the hourly cost of all node groups over time. Raises InputError if the run has no node groups."""
     frame = run.frames.node_groups
     if not len(frame):
-        raise InputError("the run has no node groups; wanted a ClusterAutoscaler or Karpenter among its autoscalers")
+        raise InputError("the run has no node groups. Add a ClusterAutoscaler or Karpenter to its autoscalers")
     ax = style.new_axes(ax, 9.0, 3.6)
     total = frame.groupby(["start_ns", "end_ns"], sort=True)["cost_per_hour"].sum().reset_index()
     edges, scale = time_of(total["start_ns"].to_numpy(), total["end_ns"].to_numpy())
@@ -70,5 +73,5 @@ def cost(run: Run, ax: Axes | None = None) -> Axes:
     ax.margins(x=0.0)
     ax.set_ylim(0)
     whole = run.metrics["cost"][0]
-    note = f"{whole:,.2f} in all. {note_of(run)}"
-    return style.finish(ax, "What the nodes cost", f"virtual time ({scale})", "money an hour", note=note)
+    note = f"{note_of(run)} Total cost: {whole:,.2f}."
+    return style.finish(ax, "Node cost", f"simulated time ({scale})", "cost (currency units per hour)", note=note)

@@ -1,4 +1,4 @@
-"""What a run's autoscalers saw and did over time."""
+"""Plots of pod autoscalers: replica counts and metrics over time."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from matplotlib.figure import Figure
 from k8slab.analysis import style
 from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.errors import InputError, UnknownName
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
 
 def autoscaling(run: Run, autoscaler: str | None = None) -> Figure:
-    """An autoscaler's replicas, and below them what it looks at against its targets.
+    """Plot an autoscaler's replica counts, and below them each of its metrics with the target.
 
-    autoscaler : its name; by default the one that took most steps, the first of equals
-
-    Raises InputError where the run has none, UnknownName for a name that none has.
+    `autoscaler` is a name; by default, the first autoscaler with the most scaling events. Raises InputError if the run
+    has no pod autoscaler, and UnknownName for an unknown name.
     """
     frame = run.frames.autoscaling
     names = list(dict.fromkeys(frame["autoscaler"]))
     if not names:
-        raise InputError("the run has no autoscaler; give some to Simulation(autoscalers=[...])")
+        raise InputError("the run has no pod autoscaler. Pass one to Simulation(autoscalers=[...])")
     if autoscaler is not None and autoscaler not in names:
         raise UnknownName("autoscaler", autoscaler, names)
     steps = run.frames.scaling
@@ -43,22 +43,23 @@ def autoscaling(run: Run, autoscaler: str | None = None) -> Figure:
     _, scale = time_of(np.array([0]), np.array([run.until_ns]))
     divisor = run.until_ns / time_of(np.array([0]), np.array([run.until_ns]))[0][-1]
     _replicas(axes[0, 0], own[own["metric"] == metrics[0]], taken, divisor, run.until_ns)
-    style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "pods", note=f"{len(taken):,} steps. {note_of(run)}")
+    note = f"{note_of(run)} {counted(len(taken), 'scaling event')}."
+    style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "replicas", note=note)
     for ax, metric in zip(axes[1:, 0], metrics, strict=True):
         _metric(ax, own[own["metric"] == metric], divisor)
         unit = own.loc[own["metric"] == metric, "unit"].iloc[0]
         label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
         style.finish(ax, "", "", label)
-    axes[-1, 0].set_xlabel(f"virtual time ({scale})", fontsize=10, color=style.INK)
+    axes[-1, 0].set_xlabel(f"simulated time ({scale})", fontsize=10, color=style.INK)
     return figure
 
 
 def _replicas(ax: Any, seen: pd.DataFrame, taken: pd.DataFrame, divisor: float, until_ns: int) -> None:
-    """What is wanted changes with each step, so it is drawn from the steps; ready pods are sampled."""
+    """Draw the desired replicas from the scaling events, and the ready replicas from the samples."""
     first = int(seen["replicas"].iloc[0])
     times = np.concatenate([[0], taken["time_ns"].to_numpy(), [until_ns]]) / divisor
     wanted = np.concatenate([[first], taken["desired"].to_numpy()])
-    # An area and a line: as two lines the one would hide the other, which it mostly equals.
+    # Use an area and a line, because two lines would mostly overlap.
     ax.fill_between(
         seen["time_ns"] / divisor, seen["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0, label="ready"
     )
@@ -70,9 +71,9 @@ def _replicas(ax: Any, seen: pd.DataFrame, taken: pd.DataFrame, divisor: float, 
 
 
 def _metric(ax: Any, seen: pd.DataFrame, divisor: float) -> None:
-    """The metric as it was sampled, and its target."""
-    ax.plot(seen["time_ns"] / divisor, seen["value"], color=style.color(2), linewidth=1.0, label="seen")
-    # Dashes as long as the legend can show: dots ran together on the page and not there.
+    """Draw the sampled metric and its target."""
+    ax.plot(seen["time_ns"] / divisor, seen["value"], color=style.color(2), linewidth=1.0, label="observed")
+    # Use dashes, because dots merge in the plot and then do not match the legend.
     ax.axhline(seen["target"].iloc[0], color=style.INK, linewidth=1.3, linestyle=style.DASHES[1], label="target")
     style.legend(ax)
     ax.set_ylim(bottom=0)

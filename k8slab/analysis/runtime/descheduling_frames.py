@@ -1,4 +1,4 @@
-"""What became of the pods that the descheduler had evicted: did the scheduler put them back where they were?"""
+"""The outcome of descheduler evictions: where the scheduler placed each replacement pod."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 
 def moves_frame(world: World, history: History | None = None) -> pd.DataFrame:
-    """One row an eviction of the descheduler: the pod that came instead, where it went, and whether that is back.
+    """Return one row per descheduler eviction, with the replacement pod and its node.
 
-    Of a workload's pods the replacement is the next that the workload made since; a bare pod replaces itself.
+    The replacement of a workload's pod is the next pod that the workload created. A standalone pod replaces itself.
     """
     told = world.sink.columns("descheduling")
     instead, target = _replacements(world, told["pod_row"], told["time_ns"])
@@ -39,7 +39,7 @@ def moves_frame(world: World, history: History | None = None) -> pd.DataFrame:
 
 
 def descheduling_metrics(world: World) -> dict[str, tuple[float, str]]:
-    """How many pods were evicted, and how many came back to the node they were taken from; nothing without any."""
+    """Count the evicted pods and those that returned to the same node; empty without evictions."""
     if not world.sink.count("descheduling"):
         return {}
     frame = moves_frame(world)
@@ -50,7 +50,7 @@ def descheduling_metrics(world: World) -> dict[str, tuple[float, str]]:
 
 
 def _replacements(world: World, pods: Any, times: Any) -> tuple[np.ndarray, np.ndarray]:
-    """int64[n] twice: the pod that came instead, and its node; -1 for none yet."""
+    """Return two int64[n] arrays: the replacement pod and its node, or -1 if there is none yet."""
     state = world.state
     journal = state.journal.columns()
     added, bound = (journal["verb"] == VERBS.index(verb) for verb in ("POD_ADDED", "BOUND"))

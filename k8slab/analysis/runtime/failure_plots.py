@@ -1,4 +1,4 @@
-"""Plots of what broke in a run, and of how well failure detectors saw it."""
+"""Plots of node failures and of the performance of failure detectors."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from k8slab.analysis import style
 from k8slab.analysis.runtime.time_axis import note_of, time_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -20,15 +21,15 @@ if TYPE_CHECKING:
 
 
 def failures(run: Run, ax: Axes | None = None) -> Axes:
-    """Nodes that were down, and nodes that the cluster held to be lost, over time.
+    """Plot the number of nodes that were down, and the number marked unreachable, over time.
 
-    Raises InputError for a run in which nothing broke.
+    Raises InputError if no node was down or marked unreachable.
     """
     frames = run.frames
     truth = frames.detections[frames.detections["detector"] == _acting(run)]
     health = frames.health[frames.health["pod"].isna()]
     if not len(truth) and not len(health):
-        raise InputError("nothing to draw: no node was down or held to be lost; give the Simulation faults")
+        raise InputError("nothing to plot: no node was down or marked unreachable. Pass faults to the Simulation")
     unknown = health["condition"] == "Unknown"
     edges, scale = time_of(np.array([0]), np.array([run.until_ns]))
     unit = edges[-1] / run.until_ns
@@ -38,54 +39,52 @@ def failures(run: Run, ax: Axes | None = None) -> Axes:
     gone = _gone_while_lost(health, frames.node_intervals)
     held_at = np.concatenate([health["time_ns"].to_numpy(), gone])
     held_by = np.concatenate([np.where(unknown, 1, -1), np.full(len(gone), -1)])
-    for position, (label, at, by) in enumerate((("down", down_at, down_by), ("held lost", held_at, held_by))):
+    series = (("actually down", down_at, down_by), ("marked unreachable", held_at, held_by))
+    for position, (label, at, by) in enumerate(series):
         order = np.argsort(at, kind="stable")
         times = np.concatenate([[0], at[order], [run.until_ns]]) * unit
         level = np.concatenate([[0], np.cumsum(by[order])])
-        # An area and a line: as two lines the one would hide the other.
+        # Use an area and a line, because two lines would mostly overlap.
         if position == 0:
             ax.stairs(level, times, fill=True, color=style.SECOND, alpha=0.35, linewidth=0, label=label)
         else:
             ax.stairs(level, times, baseline=None, color=style.ACCENT, linewidth=1.4, label=label)
-    style.legend(ax, "nodes")
+    style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.whole_ticks(ax.yaxis)
     evicted, restarts = (run.metrics[name][0] for name in ("pods_evicted", "restarts"))
-    done = f"{evicted:,} pods told to go, {restarts:,} restarts. {note_of(run)}"
-    return style.finish(ax, "What broke, and what was seen of it", f"virtual time ({scale})", "nodes", note=done)
+    done = f"{note_of(run)} {counted(int(evicted), 'pod')} evicted, {counted(int(restarts), 'container restart')}."
+    return style.finish(ax, "Node failures", f"simulated time ({scale})", "nodes", note=done)
 
 
 def detectors(run: Run, ax: Axes | None = None) -> Axes:
-    """How soon each failure detector found outages; those that it missed keep its line below 100 %.
+    """Plot the cumulative distribution of each failure detector's detection delay.
 
-    The legend says how often it was wrong. Raises InputError for a run without outages.
+    Missed outages keep a line below 100 %. The legend shows the false positives. Raises InputError if no node was down.
     """
     scores = run.frames.detectors
     if not len(scores) or not scores["outages"].iloc[0]:
-        raise InputError("nothing to draw: no node was down; give the Simulation faults such as NodeFailures")
+        raise InputError("nothing to plot: no node was down. Pass faults such as NodeFailures to the Simulation")
     found = run.frames.detections
     ax = style.new_axes(ax, 7.8, 4.2)
     longest = np.nanmax([scores["delay_max_s"].max(), 1.0])
     for position, row in enumerate(scores.itertuples()):
         delay = np.sort(found.loc[found["detector"] == row.detector, "delay_s"].dropna().to_numpy())
         share = 100.0 * np.arange(len(delay) + 1) / row.outages
-        name = f"{row.detector}: {row.wrong:,} of {row.suspicions:,} wrong"
+        name = f"{row.detector} ({row.wrong:,} of {row.suspicions:,})"
         times = np.concatenate([[0.0], delay, [1.05 * longest]])
         ax.stairs(share, times, baseline=None, label=name, linewidth=1.7, **style.line(position))
-    style.legend(ax, "suspicions")
+    style.legend(ax, "detector (false alarms)")
     ax.set_ylim(0, 103)
     ax.set_xlim(0, 1.05 * longest)
     outages = int(scores["outages"].iloc[0])
-    told = f"{outages:,} outages, short ones among them" if outages > 1 else "One outage"
-    note = f"{told}. {note_of(run)}"
-    return style.finish(
-        ax, "How soon outages are found", "after the outage began (s)", "outages found (%)", note=note
-    )
+    note = f"{note_of(run)} {counted(outages, 'node outage')}."
+    return style.finish(ax, "Failure detection delay", "time since outage start (s)", "outages detected (%)", note=note)
 
 
 def _gone_while_lost(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArray[np.float64]:
-    """When nodes were taken away that were held to be lost to the last; ns."""
+    """Return the removal times, in ns, of nodes that were removed while marked unreachable."""
     last = health.groupby("node", sort=False).tail(1)
     lost = last.loc[last["condition"] == "Unknown", "node"]
     ended = intervals[(intervals["end"] != "still there") & intervals["node"].isin(lost)]

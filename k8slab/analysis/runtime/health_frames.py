@@ -1,4 +1,4 @@
-"""Frames of what detectors saw in a run, and of what their mistakes cost."""
+"""Frames of failure detection, the cost of false positives, and workload availability."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _COSTS: Final = ("moved", "moved_for_nothing", "lost_pod_s", "lost_pod_s_for_not
 
 
 def detectors_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a detector, the one that acted first; what mistakes cost is known of that one alone."""
+    """Return one row per detector, the active one first. Only the active detector has eviction costs."""
     frame: dict[str, list[Any]] = {name: [] for name in ("detector", "acted", *_SCORES, *_COSTS)}
     for number, (name, detection) in enumerate(_detections(world)):
         costs = repairs(world).costs() if number == 0 else dict.fromkeys(_COSTS, np.nan)
@@ -38,7 +38,7 @@ def detectors_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def detections_frame(world: World, history: History) -> pd.DataFrame:
-    """One row an outage of a node and detector: when the detector found it, if it did."""
+    """Return one row per node outage and detector, with the detection time if there is one."""
     names = world.state.node_names
     parts = [
         pd.DataFrame(
@@ -57,7 +57,7 @@ def detections_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def availability_frame(world: World, history: History) -> pd.DataFrame:
-    """One row each time that the number of a workload's ready or serving pods changes, by workload."""
+    """Return one row per change in a workload's number of ready or serving pods."""
     ready = ready_spells(world)
     serving = serving_spells(world, ready)
     frame: dict[str, list[Any]] = {name: [] for name in ("time_s", "workload", "ready", "serving")}
@@ -76,9 +76,10 @@ def availability_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
-    """Pod-seconds that deployments and stateful sets wanted and had nobody to serve, of all that they wanted.
+    """Return the percentage of desired pod-seconds in which a replica was not serving.
 
-    What they want changes as autoscalers decide. None where nothing was wanted.
+    Covers Deployments and StatefulSets, and follows the replica counts that autoscalers set. Returns None if no
+    replicas were desired.
     """
     kept = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     if not kept:

@@ -2,25 +2,71 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import numpy as np
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 
+_LABELS: Final = {
+    "pods_placed": "pods scheduled",
+    "pods_ended": "pods terminated",
+    "pods_never_placed": "pods never scheduled",
+    "pods_refused": "admission rejections",
+    "pods_moved_back": "descheduled pods back on the same node",
+    "restarts": "container restarts",
+    "attempts": "scheduling attempts",
+    "pending_mean": "mean wait time",
+    "pending_p50": "median wait time",
+    "pending_p95": "p95 wait time",
+    "pending_p99": "p99 wait time",
+    "pending_max": "maximum wait time",
+    "running_mean": "mean running pods",
+    "waiting_mean": "mean pending pods",
+    "nodes_ready_mean": "mean ready nodes",
+    "unavailable_mean": "mean unavailable replicas",
+    "node_hours": "node-hours",
+    "cost": "node cost (currency units)",
+    "launches_failed": "failed node launches",
+    "commits": "store commits",
+    "commit_latency_p50": "median commit latency",
+    "commit_latency_p99": "p99 commit latency",
+    "leader_losses": "store leader losses",
+    "leaderless": "time without a store leader",
+    "events_told": "general events",
+    "scaling_told": "pod autoscaler events",
+    "node_scaling_told": "node autoscaler events",
+    "disruptions_told": "Karpenter disruption events",
+    "right_sizing_told": "vertical autoscaler events",
+    "descheduling_told": "descheduler events",
+    "healing_told": "self-healing events",
+    "health_told": "health condition changes",
+    "faults_told": "injected faults",
+}
+_UNIT_SUFFIXES: Final = {"percent": "\u00a0%", "percentage points": "\u00a0pp", "ms": "\u00a0ms"}
+
 
 def shown(value: float, unit: str) -> str:
-    """A metric for people."""
+    """Format a metric value with its unit."""
     if not np.isfinite(value):
         return "-"
     if unit == "s":
         return format_duration(round(value * SECOND_NS))
     text = f"{value:,.0f}" if unit == "count" else f"{value:,.1f}"
     text = text.removeprefix("-") if not text.strip("-0.") else text  # no "-0.0"
-    return text + {"percent": "\u00a0%", "ms": "\u00a0ms"}.get(unit, "")
+    return text + _UNIT_SUFFIXES.get(unit, "")
 
 
 def named(metric: str) -> str:
-    """What a metric is called for people."""
-    if metric.endswith("_told"):
-        return f"rows of {metric.removesuffix('_told').replace('_', ' ')}"
+    """Return the display label of a run metric.
+
+    >>> [named(metric) for metric in ("pending_p95", "cpu_used_mean", "pods_evicted")]
+    ['p95 wait time', 'mean CPU used', 'pods evicted']
+    """
+    if metric in _LABELS:
+        return _LABELS[metric]
+    if metric.endswith(("_requested_mean", "_used_mean")):
+        resource, measure, _ = metric.rsplit("_", 2)
+        metric = f"mean {resource.upper() if resource in ('cpu', 'gpu') else resource} {measure}"
     return metric.replace("_", " ")

@@ -1,4 +1,4 @@
-"""The report of a simulated run: one HTML file that needs no other."""
+"""The simulation report, a self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ if TYPE_CHECKING:
 
 _WORST: Final = 10
 _AUTOSCALERS: Final = 3
-# So many of a kind are told one by one.
+# The maximum number of inputs of one type that are listed individually.
 _ALIKE: Final = 6
 
 
 def render(run: Run, against: Counterfactual | None = None) -> str:
-    """The report as HTML text: pictures inside, nothing loaded from elsewhere, the same bytes each time."""
+    """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     setup, manifest = run.simulation, run.manifest()
     return template("simulation.html").render(
-        title=f"{format_duration(run.until_ns)} of {run.nodes_text()} under {setup.policy.name}",
+        title=f"{setup.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
         answer=run.answer(),
         facts=_facts(run),
         notices=run.notices,
@@ -49,11 +49,12 @@ def _facts(run: Run) -> list[tuple[str, str]]:
     metrics = run.metrics
     requested, _ = metrics["cpu_requested_mean"]
     return [
-        ("virtual time", format_duration(run.until_ns)),
+        ("simulated time", format_duration(run.until_ns)),
         ("nodes", run.nodes_text().removesuffix(" nodes").removesuffix(" node")),
-        ("pods that came", f"{metrics['pods_arrived'][0]:,.0f}"),
-        ("at a time", f"{metrics['running_mean'][0]:,.0f}"),
-        ("CPU requested", "-" if math.isnan(requested) else f"{requested:.1f} %"),
+        ("pods arrived", f"{metrics['pods_arrived'][0]:,.0f}"),
+        ("mean running pods", f"{metrics['running_mean'][0]:,.0f}"),
+        ("p95 wait time", shown(*metrics["pending_p95"])),
+        ("mean CPU requested", "-" if math.isnan(requested) else f"{requested:.1f} %"),
         ("seed", f"{run.simulation.seed}"),
     ]
 
@@ -61,14 +62,14 @@ def _facts(run: Run) -> list[tuple[str, str]]:
 def _sections(run: Run) -> list[dict[str, Any]]:
     sections = [
         {
-            "title": "Pods over time",
-            "text": "How many pods held a node, and how many waited for one.",
-            "figures": [picture(lambda ax: run_plots.timeline(run, ax), 3.6, "pods that run and wait over time")],
+            "title": "Pods",
+            "text": "Running pods are bound to a node. Pending pods are waiting to be scheduled.",
+            "figures": [picture(lambda ax: run_plots.timeline(run, ax), 3.6, "Running and pending pods over time")],
         },
         {
-            "title": "Utilization over time",
-            "text": "What pods requested and what they used, of what ready nodes had allocatable.",
-            "figures": [picture(lambda ax: run_plots.utilization(run, ax), 3.8, "utilization over time")],
+            "title": "Utilization",
+            "text": "Pod requests and usage, as a share of the allocatable capacity of ready nodes.",
+            "figures": [picture(lambda ax: run_plots.utilization(run, ax), 3.8, "Utilization over time")],
         },
     ]
     if math.isnan(run.metrics["cpu_requested_mean"][0]):
@@ -76,57 +77,57 @@ def _sections(run: Run) -> list[dict[str, Any]]:
     if run.metrics["pending_max"][0] > 0:
         sections.append(
             {
-                "title": "Waiting",
-                "text": "Which share of the pods waited at least so long for a node, all its waits added up.",
-                "figures": [picture(lambda ax: run_plots.pending(run, ax), 3.6, "share of pods by time waited")],
+                "title": "Wait time",
+                "text": "A pod's wait time is the total time that it was pending. Both axes are logarithmic.",
+                "figures": [picture(lambda ax: run_plots.pending(run, ax), 3.6, "Distribution of pod wait times")],
             }
         )
     return [*sections, *_of_autoscalers(run), *_of_failures(run), *_of_the_store(run)]
 
 
 def _of_autoscalers(run: Run) -> list[dict[str, Any]]:
-    """A section for each autoscaler of pods, at most three, and one for groups of nodes."""
+    """Return a section for the three most active pod autoscalers and a section for the node groups."""
     steps = run.frames.scaling
     taken = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
     names = sorted(dict.fromkeys(run.frames.autoscaling["autoscaler"]), key=lambda name: (-taken.get(name, 0), name))
     sections = []
     if names:
         left = len(names) - _AUTOSCALERS
-        few = f" Of {len(names)} autoscalers, those that took most steps." if left > 0 else ""
+        few = f" The {_AUTOSCALERS} most active of {len(names)} autoscalers are shown." if left > 0 else ""
         figures = [
-            whole_picture(partial(autoscaling_plots.autoscaling, run, name), f"autoscaler {name} over time")
+            whole_picture(partial(autoscaling_plots.autoscaling, run, name), f"Autoscaler {name} over time")
             for name in names[:_AUTOSCALERS]
         ]
-        text = f"What each wanted and what was ready, and below it the metric that it looks at.{few}"
-        sections.append({"title": "Autoscalers", "text": text, "figures": figures})
+        text = f"Desired and ready replicas, and the metrics that drive scaling.{few}"
+        sections.append({"title": "Pod autoscaling", "text": text, "figures": figures})
     if len(run.frames.node_groups):
         figures = [
-            picture(lambda ax: node_plots.node_groups(run, ax), 3.8, "nodes of each group over time"),
-            picture(lambda ax: node_plots.cost(run, ax), 3.4, "what the nodes cost over time"),
+            picture(lambda ax: node_plots.node_groups(run, ax), 3.8, "Node group sizes over time"),
+            picture(lambda ax: node_plots.cost(run, ax), 3.4, "Hourly node cost over time"),
         ]
-        text = "How many nodes each group had, and what they cost."
-        sections.append({"title": "Nodes that come and go", "text": text, "figures": figures})
+        text = "The size of each node group, and the total cost at the prices of the instance catalog."
+        sections.append({"title": "Node autoscaling", "text": text, "figures": figures})
     return sections
 
 
 def _of_failures(run: Run) -> list[dict[str, Any]]:
-    """What broke, where something did; how well it was found, where a node was down."""
+    """Return the section on node failures and their detection, if there were any."""
     if not len(run.frames.detections) and not run.frames.health["pod"].isna().any():
         return []
-    figures = [picture(lambda ax: failure_plots.failures(run, ax), 3.6, "nodes down and held lost over time")]
+    figures = [picture(lambda ax: failure_plots.failures(run, ax), 3.6, "Node failures over time")]
     scores = run.frames.detectors
     if len(scores) and scores["outages"].iloc[0]:
-        figures.append(picture(lambda ax: failure_plots.detectors(run, ax), 3.6, "outages found, by delay"))
-    text = "Nodes that were down, and those that the cluster held to be; how long it took until it knew."
+        figures.append(picture(lambda ax: failure_plots.detectors(run, ax), 3.6, "Failure detection delay"))
+    text = "Node outages, and how long the control plane took to detect them."
     return [{"title": "Failures", "text": text, "figures": figures}]
 
 
 def _of_the_store(run: Run) -> list[dict[str, Any]]:
     sections = []
     if run.simulation.store is not None:
-        text = "How long loops waited until the store had committed their turn, and when nobody led it."
+        text = "Commit latency of each controller's writes, and the intervals in which the store had no leader."
         figure = picture(lambda ax: store_plots.store(run, ax), 3.8, text)
-        sections.append({"title": "The store", "text": text, "figures": [figure]})
+        sections.append({"title": "Control plane store", "text": text, "figures": [figure]})
     return sections
 
 
@@ -148,15 +149,16 @@ def _note(run: Run, against: Counterfactual | None) -> str:
     pairs = 1 if against is None else len(against.pairs)
     seeds = f"{run.simulation.seed} to {run.simulation.seed + pairs - 1}"
     of_pairs = (
-        f" Each number is the mean over {pairs} pairs of runs, of the seeds {seeds}; in brackets is the 95 % interval "
-        "of the mean difference within a pair."
+        f" Values are means over {pairs} pairs of runs (seeds {seeds}). Parentheses show the 95 % confidence interval "
+        "of the paired difference."
     )
     if against is not None and against.exact:
         of_pairs = f" Seeds {seeds} all gave the same result, so the differences are exact."
-    return "Means are over the run's time, each value by how long it lasted." + (of_pairs if pairs > 1 else "")
+    return "Means of pod counts, node counts and utilization are time-weighted." + (of_pairs if pairs > 1 else "")
 
 
 def _differs(row: Any, unit: str) -> str:
+    unit = "percentage points" if unit == "percent" else unit
     if not row.low < row.high:
         return shown(row.difference, unit)
     return f"{shown(row.difference, unit)} ({shown(row.low, unit)} to {shown(row.high, unit)})"
@@ -175,7 +177,7 @@ def _worst(run: Run) -> list[dict[str, Any]]:
 
 
 def _parts(setup: Simulation) -> list[dict[str, str]]:
-    """What was run, of each kind the first few: two hundred deployments would hide the rest."""
+    """List the simulation's inputs. Only the first few of each type are shown, so that no type hides the rest."""
     others = [one for one in (setup.health, setup.store) if one is not None]
     parts = [*setup.parts, *setup.autoscalers, *setup.faults, *others, *setup.namespaces]
     found = []
@@ -184,5 +186,5 @@ def _parts(setup: Simulation) -> list[dict[str, str]]:
         shown = alike if len(alike) <= _ALIKE else alike[: _ALIKE - 1]
         found += [{"kind": kind, "text": repr(part)} for part in shown]
         if len(alike) > len(shown):
-            found.append({"kind": kind, "text": f"... and {len(alike) - len(shown):,} more, all in the manifest below"})
+            found.append({"kind": kind, "text": f"... and {len(alike) - len(shown):,} more, listed in the manifest"})
     return found

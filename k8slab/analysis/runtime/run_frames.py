@@ -1,4 +1,4 @@
-"""The tidy frames of a simulated run: what happened to every pod, node and workload, and the cluster over time."""
+"""The tidy frames of a simulation run: pods, nodes, controller events and cluster utilization over time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
-BINS: Final = 336  # half an hour each, in a week
+BINS: Final = 336  # 30 minutes per bin in a run of one week
 _AUTOSCALING: Final = {
     "time_ns": np.int64, "autoscaler": object, "workload": object, "replicas": np.int64, "desired": np.int64,
     "ready": np.int64, "metric": object, "value": np.float64, "target": np.float64, "unit": object,
@@ -30,7 +30,7 @@ _AUTOSCALING: Final = {
 
 
 def pods_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a pod that came, in the order their rows were given."""
+    """Return one row per pod that arrived, in pod row order."""
     state = world.state
     rows = np.flatnonzero(history.arrived_ns < NEVER)
     columns = state.pod_columns(rows)
@@ -55,7 +55,7 @@ def pods_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def nodes_frame(world: World, history: History) -> pd.DataFrame:
-    """One row a node."""
+    """Return one row per node."""
     state = world.state
     columns = state.node_columns()
     frame: dict[str, Any] = {
@@ -75,7 +75,7 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.DataFrame:
-    """The cluster over time: one row a bin, each value its mean by time over the bin."""
+    """Return one row per time bin, with time-weighted means for the whole cluster."""
     state = world.state
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     frame: dict[str, Any] = {
@@ -96,7 +96,7 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
 
 
 def _used(world: World, history: History, resource: int, edges: Ints) -> npt.NDArray[np.float64]:
-    """float64[B]: what pods use, by their own shares; and the loads that deployments share, at the bins' middles."""
+    """Return float64[B], the mean usage per bin. The shared CPU loads of deployments are sampled at bin centers."""
     used = history.held(world.usage.steady(resource)).means(edges)
     if world.state.schema.names[resource] == CPU:
         middles = (edges[:-1] + edges[1:]) // 2
@@ -107,7 +107,7 @@ def _used(world: World, history: History, resource: int, edges: Ints) -> npt.NDA
 
 
 def table_frame(world: World, table: str) -> pd.DataFrame:
-    """A table that the loops wrote, with names for rows."""
+    """Return an event table of the controllers, with pod and node rows replaced by names."""
     columns = world.sink.columns(table)
     if table == "faults":
         columns = _lived_through(columns, removed_ns(world))
@@ -123,7 +123,10 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
 
 
 def _lived_through(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
-    """Faults of nodes come first. They were drawn ahead: those whose node was taken away by then never were."""
+    """Cut faults at the removal time of their node, and sort node faults first.
+
+    Faults are drawn in advance, so those that start after their node was removed never happened and are dropped.
+    """
     until = np.append(until_ns, NEVER)[faults["node_row"]]
     order = np.argsort(faults["pod_row"] >= 0, kind="stable")
     lived = order[(faults["start_ns"] < until)[order]]
@@ -132,7 +135,7 @@ def _lived_through(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
 
 
 def autoscaling_frame(world: World, history: History) -> pd.DataFrame:
-    """One row an autoscaler, metric and sampled instant, some two thousand of them at most."""
+    """Return one row per autoscaler, metric and sample time, with at most about 2,000 sample times."""
     parts: list[dict[str, Any]] = [record.columns() for record in world.parts.get("scaling", [])]
     if not parts:
         return pd.DataFrame({name: np.zeros(0, dtype=dtype) for name, dtype in _AUTOSCALING.items()})
@@ -140,7 +143,7 @@ def autoscaling_frame(world: World, history: History) -> pd.DataFrame:
 
 
 def summary_frame(metrics: dict[str, tuple[float, str]]) -> pd.DataFrame:
-    """One row a metric."""
+    """Return one row per metric."""
     return pd.DataFrame(
         {
             "metric": np.array(list(metrics), dtype=object),
@@ -157,14 +160,14 @@ def _outcome(world: World, rows: Ints) -> npt.NDArray[np.object_]:
 
 
 def _names(names: Any, rows: npt.NDArray[Any]) -> npt.NDArray[np.object_]:
-    """The names of these rows, None for -1; only those that occur are made."""
+    """Return the names of these rows, with None for -1. Each distinct name is built only once."""
     found, where = np.unique(rows, return_inverse=True)
     texts = np.array([None if row < 0 else names[row] for row in found.tolist()], dtype=object)
     return np.asarray(texts[where])
 
 
 def _seconds(at_ns: Ints) -> npt.NDArray[np.float64]:
-    """Instants in seconds, missing where they didn't come."""
+    """Convert times to seconds, with NaN for `NEVER`."""
     return np.where(at_ns == NEVER, np.nan, at_ns / SECOND_NS)
 
 

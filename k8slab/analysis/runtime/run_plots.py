@@ -1,4 +1,4 @@
-"""Plots of a simulated run over its virtual time."""
+"""Plots of a simulation run over simulated time."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ if TYPE_CHECKING:
 
 
 def timeline(run: Run, ax: Axes | None = None) -> Axes:
-    """Pods that run and that wait, over time: each step is a mean over its bin."""
+    """Plot the number of running and pending pods over time, as means per time bin."""
     frame = run.frames.utilization
     hours, scale = time_of(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.0)
-    for position, (column, label) in enumerate((("pods_running", "run"), ("pods_pending", "wait"))):
+    for position, (column, label) in enumerate((("pods_running", "running"), ("pods_pending", "pending"))):
         ax.stairs(frame[column], hours, baseline=None, label=label, linewidth=1.5, **style.line(position))
-    style.legend(ax, "pods that")
+    style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.thousands(ax.yaxis)
-    return style.finish(ax, "Pods over time", f"virtual time ({scale})", "pods", note=note_of(run))
+    return style.finish(ax, "Running and pending pods", f"simulated time ({scale})", "pods", note=note_of(run))
 
 
 def utilization(run: Run, ax: Axes | None = None) -> Axes:
-    """What pods request and what they use, of what ready nodes have, over time."""
+    """Plot requests and usage over time, as a share of the allocatable capacity of ready nodes."""
     frame = run.frames.utilization
     edges, scale = time_of(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.2)
@@ -46,15 +46,15 @@ def utilization(run: Run, ax: Axes | None = None) -> Axes:
     style.legend(ax)
     ax.set_ylim(0, max(102.0, ax.get_ylim()[1]))
     ax.margins(x=0.0)
-    return style.finish(ax, "Utilization over time", f"virtual time ({scale})", "% of ready nodes' allocatable",
+    return style.finish(ax, "Cluster utilization", f"simulated time ({scale})", "utilization (% of allocatable)",
                         note=note_of(run))
 
 
 def pending(run: Run, ax: Axes | None = None) -> Axes:
-    """How long pods waited for a node: which share of them waited at least so long."""
+    """Plot the complementary cumulative distribution of pod wait times."""
     waited = np.sort(run.frames.pods["pending_s"].to_numpy())
     if not len(waited):
-        raise InputError("no pod arrived, so none waited")
+        raise InputError("nothing to plot: no pods arrived during the run")
     ax = style.new_axes(ax, 7.6, 4.0)
     longer = waited[waited > 0]
     share = 100.0 * np.arange(len(longer), 0, -1) / len(waited)
@@ -66,64 +66,206 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
             style.thousands(axis)
             axis.set_minor_formatter(NullFormatter())
     else:
-        ax.text(0.5, 0.5, "every pod was placed in the instant it came", ha="center", transform=ax.transAxes,
+        ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes,
                 color=style.FAINT)
         ax.set(xticks=[], yticks=[])
     none = 100.0 * (1 - len(longer) / len(waited))
-    note = f"{len(waited):,} pods; {none:.1f} % were placed in the instant they came."
-    return style.finish(ax, "Waiting for a node", "waited at least (s)", "pods (%)", note=note)
+    note = f"{note_of(run)} {none:.1f} % of {len(waited):,} pods did not wait."
+    return style.finish(ax, "Pod wait time distribution", "wait time t (s)", "pods that waited ≥ t (%)", note=note)
 
 
 class RunPlots:
-    """The pictures of a run: `run.plot.timeline()` and the others; help() tells of each."""
+    """The plots of a simulation run, available as `run.plot`.
+
+    Parameters
+    ----------
+    run : Run
+        The run to plot.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run
 
     def timeline(self, ax: Axes | None = None) -> Axes:
-        """Pods that run and wait over time. See k8slab.analysis.runtime.run_plots.timeline."""
+        """Plot the number of running and pending pods over time.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
         return timeline(self._run, ax=ax)
 
     def utilization(self, ax: Axes | None = None) -> Axes:
-        """What is requested and used over time. See k8slab.analysis.runtime.run_plots.utilization."""
+        """Plot requests and usage over time, as a share of the allocatable capacity of ready nodes.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
         return utilization(self._run, ax=ax)
 
     def pending(self, ax: Axes | None = None) -> Axes:
-        """How long pods waited. See k8slab.analysis.runtime.run_plots.pending."""
+        """Plot the share of pods that were pending for at least a given time.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If no pods arrived.
+        """
         return pending(self._run, ax=ax)
 
     def failures(self, ax: Axes | None = None) -> Axes:
-        """What broke, and what was seen of it. See k8slab.analysis.runtime.failure_plots.failures."""
+        """Plot the number of nodes that were down, and the number marked unreachable, over time.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If no node was down or marked unreachable.
+        """
         from k8slab.analysis.runtime import failure_plots
 
         return failure_plots.failures(self._run, ax=ax)
 
     def detectors(self, ax: Axes | None = None) -> Axes:
-        """How soon outages were found. See k8slab.analysis.runtime.failure_plots.detectors."""
+        """Plot the cumulative distribution of each failure detector's detection delay.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If no node was down.
+        """
         from k8slab.analysis.runtime import failure_plots
 
         return failure_plots.detectors(self._run, ax=ax)
 
     def store(self, ax: Axes | None = None) -> Axes:
-        """Commit latency, and when nobody led the store. See k8slab.analysis.raft.store_plots.store."""
+        """Plot the commit latency of the store, and the intervals without a leader.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If the simulation has no store.
+        """
         from k8slab.analysis.raft import store_plots
 
         return store_plots.store(self._run, ax=ax)
 
     def autoscaling(self, autoscaler: str | None = None) -> Figure:
-        """Replicas, and the metrics against their targets. See k8slab.analysis.runtime.autoscaling_plots.autoscaling."""
+        """Plot a pod autoscaler's replica counts, and each of its metrics with the target.
+
+        Parameters
+        ----------
+        autoscaler : str, optional
+            The autoscaler's name. By default, the one with the most scaling events.
+
+        Returns
+        -------
+        matplotlib.figure.Figure
+            A figure with one panel for the replicas and one per metric.
+
+        Raises
+        ------
+        InputError
+            If the run has no pod autoscaler.
+        UnknownName
+            If no autoscaler has this name.
+        """
         from k8slab.analysis.runtime.autoscaling_plots import autoscaling
 
         return autoscaling(self._run, autoscaler)
 
     def node_groups(self, ax: Axes | None = None) -> Axes:
-        """Nodes of each group over time. See k8slab.analysis.node_autoscaling.node_plots.node_groups."""
+        """Plot the size of each node group over time, stacked.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If the run has no node groups.
+        """
         from k8slab.analysis.node_autoscaling import node_plots
 
         return node_plots.node_groups(self._run, ax=ax)
 
     def cost(self, ax: Axes | None = None) -> Axes:
-        """What the nodes cost over time. See k8slab.analysis.node_autoscaling.node_plots.cost."""
+        """Plot the hourly cost of all node groups over time.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+
+        Raises
+        ------
+        InputError
+            If the run has no node groups.
+        """
         from k8slab.analysis.node_autoscaling import node_plots
 
         return node_plots.cost(self._run, ax=ax)

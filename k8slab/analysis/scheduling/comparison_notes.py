@@ -36,7 +36,7 @@ def node_order_note(comparison: Comparison) -> str:
     given, smallest, largest = (number(row["metric"], row[key]) for key in ("given", "smallest_first", "largest_first"))
     return (
         f"The result depends on node order for {joined(list(sensitive['policy']))}. "
-        f"For {row['policy']} ({label_of(row['metric'])}) it is {given} in input order, {smallest} with the "
+        f"For {row['policy']}, {label_of(row['metric'])} is {given} in input order, {smallest} with the "
         f"smallest nodes first and {largest} with the largest first."
     )
 

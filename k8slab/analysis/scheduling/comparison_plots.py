@@ -33,13 +33,30 @@ _METRICS: Final = {
 def allocation_curve(
     comparison: Comparison | pd.DataFrame, resource: str | None = None, *, full: bool = False, ax: Axes | None = None
 ) -> Axes:
-    """What each policy has allocated by the time so much had arrived: a line a policy, a band over its seeds.
+    """Plot allocated capacity against arrived demand, with a line per policy and a band over the seeds.
 
-    comparison : a Comparison or its `curves`
-    resource   : one of its resources; if not given, the one that ends fullest
-    full       : from the first pod on; if not, from where the policies begin to part
+    The dotted line shows the allocation if every pod were placed.
 
-    On the dotted line every pod has been placed. UnknownName for a resource without a curve.
+    Parameters
+    ----------
+    comparison : Comparison or pandas.DataFrame
+        A comparison or its `curves`.
+    resource : str, optional
+        The resource to show. By default, the one with the highest final allocation.
+    full : bool, default False
+        Whether to start at the first pod instead of where the policies diverge.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If the resource has no curve.
     """
     curves = comparison if isinstance(comparison, pd.DataFrame) else comparison.curves
     column = _curve_column(curves, resource)
@@ -70,9 +87,9 @@ def allocation_curve(
 
 
 def allocation_panels(comparison: Comparison, ax: Axes) -> None:
-    """`allocation_curve` of many policies, whose lines lie on one another: a panel each, the others in grey.
+    """Plot `allocation_curve` with one panel per policy and the other policies in gray.
 
-    ax : gives its place to the panels; they go by where the policies end, the fullest first
+    The panels replace `ax`, and are sorted by final allocation, highest first.
     """
     curves = comparison.curves
     column = _curve_column(curves, comparison.dominant)
@@ -124,11 +141,26 @@ def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
 def policy_comparison(
     comparison: Comparison | pd.DataFrame, metric: str | None = None, ax: Axes | None = None
 ) -> Axes:
-    """Each policy's mean of one metric as a dot, with its 95 % interval; the best on top.
+    """Plot each policy's mean of a metric with its 95 % confidence interval, best first.
 
-    comparison : a Comparison or its `summary()`
-    metric     : a column of Comparison.frame; if not given, the comparison's headline, or the
-                 first allocation that there is. UnknownName for one that isn't there.
+    Parameters
+    ----------
+    comparison : Comparison or pandas.DataFrame
+        A comparison or its `summary()`.
+    metric : str, optional
+        A column of `Comparison.frame`. By default, the headline metric, or the first allocation metric of a summary.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If the metric is unknown.
     """
     summary, metric = _summary_and_metric(comparison, metric)
     lower = metric.startswith(_LOWER_IS_BETTER)
@@ -156,14 +188,29 @@ def policy_comparison(
 
 
 def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None = None) -> Axes:
-    """What each policy leaves free but unusable at the end, of every resource, with 95 % intervals.
+    """Plot each policy's final stranded capacity per resource, with 95 % confidence intervals.
 
-    comparison : a Comparison or its `summary()`. InputError if it holds no stranded metric.
+    Parameters
+    ----------
+    comparison : Comparison or pandas.DataFrame
+        A comparison or its `summary()`.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    InputError
+        If the summary has no stranded capacity metric.
     """
     summary = comparison if isinstance(comparison, pd.DataFrame) else comparison.summary()
     found = summary[summary["metric"].str.match(r"stranded_.*_percent$")]
     if len(found) == 0:
-        raise InputError("the summary holds no stranded_<resource>_percent")
+        raise InputError("the summary has no stranded_<resource>_percent metric")
     metrics = list(found["metric"].unique())
     policies = list(found.groupby("policy", sort=False)["mean"].mean().sort_values(kind="stable").index)
     ax = style.new_axes(ax, 8.0, 1.5 + 0.42 * len(policies))
@@ -175,7 +222,7 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
         ax.plot(rows["mean"], y, style.MARKERS[position % len(style.MARKERS)], color=style.color(position),
                 markersize=6.5, label=label)
     ax.set_yticks(range(len(policies)), policies)
-    # One seed has no interval: its ends are NaN, which max() would take for the largest.
+    # With one seed, the interval bounds are NaN, which max() would propagate.
     top = np.nanmax([found["high"].max(), found["mean"].max(), 0.1])
     ax.set(ylim=(len(policies) - 0.4, -0.6), xlim=(-0.02 * top, 1.04 * top))
     style.legend(ax, "resource")
@@ -187,7 +234,7 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
 
 
 def metric_name(metric: str, unit: bool = True) -> str:
-    """A metric in words.
+    """Return the display name of a comparison metric, with its unit unless `unit` is False.
 
     >>> metric_name("gpu_allocated_percent"), metric_name("stranded_cpu_percent", unit=False)
     ('GPU allocated (% of allocatable)', 'CPU stranded')
@@ -218,7 +265,7 @@ def _curve_column(curves: pd.DataFrame, resource: str | None) -> str:
 
 
 def _tight(curves: pd.DataFrame) -> str:
-    """The column of the resource that ends fullest: arrivals are counted in it."""
+    """Return the column of the resource with the highest final allocation, in which demand is measured."""
     columns = _allocated(curves)
     if not columns:
         raise InputError(f"the curves have no <resource>{_ALLOCATED} column")
@@ -230,9 +277,9 @@ def _allocated(curves: pd.DataFrame) -> list[str]:
 
 
 def _where_they_part(curves: pd.DataFrame, column: str) -> float:
-    """The point at which policies and seeds are two fifths as far apart as they ever are: before it all look alike.
+    """Return the first demand at which the spread over policies and seeds reaches 40 % of its maximum.
 
-    The first point if they are never half a percentage point apart.
+    Returns 0 if the spread never exceeds half a percentage point.
     """
     spread = curves.groupby("arrived_percent")[column].agg(np.ptp)
     return float(spread.index[(spread >= 0.4 * spread.max()).argmax()]) if spread.max() > 0.5 else 0.0

@@ -1,4 +1,4 @@
-"""The picture of one decision: how the scores of the chosen node and the runner-up add up."""
+"""The plot of one scheduling decision: the score breakdown of the chosen node and the runner-up."""
 
 from __future__ import annotations
 
@@ -22,10 +22,22 @@ _LOOKS: Final[tuple[dict[str, Any], ...]] = (
 
 
 def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
-    """Weighted scores of a decision, plug-in by plug-in up to the total: the chosen node against the runner-up.
+    """Plot the weighted plugin scores and the totals of the chosen node and the runner-up.
 
-    At the right stands by how much the chosen node leads. Scores that took no part or gave neither
-    node a point are left out. If no node fitted, what refused how many nodes instead.
+    The right column shows the chosen node's lead. Plugins that were skipped or scored both nodes 0 are omitted. If no
+    node was feasible, the plot shows the number of rejected nodes per reason instead.
+
+    Parameters
+    ----------
+    explanation : Explanation
+        The decision, from `Placement.explain`.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
     """
     frame = explanation.frame.set_index("node")
     if explanation.chosen is None or np.isnan(frame.loc[explanation.chosen, "total"]):
@@ -37,7 +49,7 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     parts = weighted.to_numpy(dtype=np.float64)
     totals = frame.loc[nodes, "total"].to_numpy(dtype=np.float64)
 
-    # As wide as long names of plug-ins, at the left, and nodes, in the legend, leave room for the bars.
+    # Widen the figure for long plugin names (on the left) and node names (in the legend).
     names = max(map(len, plugins), default=0) + max(map(len, nodes))
     ax = style.new_axes(ax, 8.4 + 0.08 * max(names - 24, 0), 1.7 + 0.62 * (len(plugins) + 1))
     ends = np.cumsum(parts, axis=1)
@@ -54,7 +66,7 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     room = 0.28 if len(nodes) == 2 else 0.12
     ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + room * (high - low)))
     style.legend(ax)
-    style.finish(ax, f"Why {explanation.pod} went to {explanation.chosen}", "weighted score (points)", "",
+    style.finish(ax, f"Node scores for {explanation.pod}", "weighted score (points)", "",
                  note=_outcome(explanation, totals, len(plugins)), grid="x")
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
@@ -62,7 +74,7 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
 
 
 def _steps(ax: Axes, which: int, parts: Floats, total: float, label: str, nodes: int) -> None:
-    """One node's bars, each beginning where the one before ended, then the total from 0."""
+    """Draw one node's scores as consecutive bars, followed by its total."""
     height = 0.36 if nodes == 2 else 0.5
     y = np.arange(len(parts) + 1) + (0.2 * (2 * which - 1) if nodes == 2 else 0.0)
     ends = np.cumsum(parts)
@@ -77,7 +89,7 @@ def _steps(ax: Axes, which: int, parts: Floats, total: float, label: str, nodes:
 
 
 def _leads(ax: Axes, leads: list[float]) -> None:
-    """By how much the chosen node leads, in a column at the right."""
+    """Write the chosen node's lead in a column on the right."""
     ax.annotate("lead", (1, 1), (-4, -2), xycoords="axes fraction", textcoords="offset points", fontsize=9,
                 color=style.FAINT, ha="right", va="top")
     for y, lead in enumerate(leads):
@@ -88,17 +100,17 @@ def _leads(ax: Axes, leads: list[float]) -> None:
 
 def _outcome(explanation: Explanation, totals: Floats, plugins: int) -> str:
     if len(totals) == 1:
-        return "No other node could take it."
+        return "Only one node was feasible."
     if plugins == 0:
-        return f"The policy scores nothing; its tie rule chose among {explanation.tied:,} nodes."
+        return f"No plugin contributed a score; tie-breaking chose among {explanation.tied:,} nodes."
     if totals[0] == totals[1]:
-        return f"{explanation.tied:,} nodes had the highest total; the tie rule chose among them."
+        return f"{explanation.tied:,} nodes had the highest total; tie-breaking chose among them."
     lead = totals[0] - totals[1]
-    return f"It leads the runner-up by {lead:,g} point{'' if lead == 1 else 's'}."
+    return f"The chosen node leads the runner-up by {lead:,g} point{'' if lead == 1 else 's'}."
 
 
 def _refusals(explanation: Explanation, ax: Axes | None) -> Axes:
-    """How many nodes each reason refused; a node can have several."""
+    """Plot the number of rejected nodes per reason. A node can have several reasons."""
     told = explanation.frame["reason"].dropna()
     counts = Counter(reason for text in told for reason in str(text).split(", "))
     reasons = counts.most_common(8)
@@ -109,9 +121,9 @@ def _refusals(explanation: Explanation, ax: Axes | None) -> Axes:
     ax.set_yticks(y, [reason for reason, _ in reasons])
     ax.set_ylim(len(reasons) - 0.4, -0.6)
     ax.margins(x=0.1)
-    found = "no node" if explanation.chosen is None else f"{explanation.chosen} only when others had to go"
-    style.finish(ax, f"Why {explanation.pod} found {found}", "nodes that refused it, of "
-                 f"{len(explanation.frame):,}", "", note="A node can refuse for several reasons.", grid="x")
+    found = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
+    style.finish(ax, f"{explanation.pod} {found}", f"rejected nodes (of {len(explanation.frame):,})", "",
+                 note="A node can be rejected for several reasons.", grid="x")
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)
     return ax

@@ -1,4 +1,4 @@
-"""How something is distributed over the nodes."""
+"""Cumulative distributions of utilization and stranded capacity over the nodes."""
 
 from __future__ import annotations
 
@@ -23,13 +23,27 @@ Placements = Union["Placement", Mapping[str, "Placement"], Iterable["Placement"]
 
 
 def utilization_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
-    """Which share of the nodes is at most so full.
+    """Plot the cumulative distribution of node utilization.
 
-    placements : a Placement: a line a resource; or several (named by their policies, or by the
-                 keys of a mapping): a line each, of one resource
-    resource   : that one; if not given, all for one placement, the fullest for several
+    Parameters
+    ----------
+    placements : Placement, iterable of Placement, or mapping of str to Placement
+        One placement gives a line per resource. Several give a line each, labeled by policy or by mapping key.
+    resource : str, optional
+        The resource to show; nodes that lack it are omitted. By default, all resources for one placement, and the most
+        utilized resource for several.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
 
-    Nodes that lack the resource are left out. UnknownName for a resource that no placement has.
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If the resource is unknown.
     """
     title, lines = _lines(placements, resource, utilization, "utilization")
     ax = _draw(title, lines, style.new_axes(ax))
@@ -38,9 +52,29 @@ def utilization_distribution(placements: Placements, resource: str | None = None
 
 
 def stranding_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
-    """On which share of the nodes at most so much is free but unusable for want of another resource.
+    """Plot the cumulative distribution of stranded capacity per node.
 
-    Arguments and errors as for utilization_distribution; k8slab.analysis.stranded says what counts.
+    See `k8slab.analysis.stranded` for the definition.
+
+    Parameters
+    ----------
+    placements : Placement, iterable of Placement, or mapping of str to Placement
+        One placement gives a line per resource. Several give a line each, labeled by policy or by mapping key.
+    resource : str, optional
+        The resource to show; nodes that lack it are omitted. By default, all resources for one placement, and the most
+        utilized resource for several.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If the resource is unknown.
     """
     title, lines = _lines(placements, resource, stranded, "stranded")
     ax = _draw(title, lines, style.new_axes(ax))
@@ -50,13 +84,13 @@ def stranding_distribution(placements: Placements, resource: str | None = None, 
 
 
 _NOTE = "Cumulative distribution over the nodes."
-Title = tuple[str, str]  # what the plot's title ends in, and the legend's title
+Title = tuple[str, str]  # (suffix of the plot title, legend title)
 
 
 def _lines(
     placements: Placements, resource: str | None, frame_of: Callable[..., pd.DataFrame], what: str
 ) -> tuple[Title, dict[str, Floats]]:
-    """What is drawn: sorted values by the line's name."""
+    """Return the titles, and the sorted values of each line by label."""
     several = _named(placements)
     if several is None:
         placement = cast("Placement", placements)
@@ -66,14 +100,14 @@ def _lines(
         return ("", "resource"), {name: values for name, values in lines.items() if len(values)}
     first = next(iter(several.values()), None)
     if first is None:
-        raise InputError("no placements to show")
+        raise InputError("nothing to plot: expected at least one placement")
     chosen = _fullest(first) if resource is None else _known(first, resource)
     lines = {name: _sorted(frame_of(one), percent_column(chosen, what)) for name, one in several.items()}
     return (f": {style.resource_name(chosen)}", "placement"), lines
 
 
 def _named(placements: Placements) -> dict[str, Placement] | None:
-    """Several placements by name; None if it is a single one."""
+    """Return the placements by label, or None for a single placement."""
     if isinstance(placements, Mapping):
         return dict(placements)
     if not isinstance(placements, Iterable):
@@ -98,7 +132,7 @@ def _known(placement: Placement, resource: str) -> str:
 
 
 def _fullest(placement: Placement) -> str:
-    """The resource that has the highest mean utilization over the nodes."""
+    """Return the resource with the highest mean node utilization."""
     frame = utilization(placement)
     means = {name: float(frame[percent_column(name, "utilization")].mean()) for name in _resources(placement)}
     return max(means, key=lambda name: -1.0 if np.isnan(means[name]) else means[name])
@@ -109,10 +143,10 @@ def _sorted(frame: pd.DataFrame, column: str) -> Floats:
 
 
 def _draw(title: Title, lines: Mapping[str, Floats], ax: Axes) -> Axes:
-    """Steps of the cumulated share of nodes."""
+    """Draw each line as a cumulative step function."""
     top = max((100.0, *(float(values[-1]) for values in lines.values() if len(values))))
     for position, (name, values) in enumerate(lines.items()):
-        # A thousand steps are finer than any screen; a hundred thousand make slow files.
+        # 1,000 steps exceed screen resolution, and many more make the files slow to render.
         at = np.unique(np.linspace(0, len(values) - 1, min(len(values), 1000)).round().astype(np.int64))
         share = 100.0 * (at + 1) / len(values)
         x, y = np.concatenate(([0.0], values[at], [top])), np.concatenate(([0.0], share, [100.0]))

@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 
 _LABELS: Final = {
     "placed": "pods placed",
-    "placed_percent": "pods placed, %",
-    "imbalance_percent": "imbalance, points",
-    "idle_node_capacity_percent": "capacity on idle nodes, %",
+    "placed_percent": "pods placed (%)",
+    "imbalance_percent": "imbalance (pp)",
+    "idle_node_capacity_percent": "capacity on idle nodes (%)",
 }
 _COUNTS: Final = ("placed", "nodes_used", "workload_nodes")
 
@@ -24,13 +24,13 @@ def label_of(metric: str) -> str:
     """The table heading of a metric, with its unit.
 
     >>> [label_of(name) for name in ("gpu_allocated_percent", "stranded_cpu_percent", "placed", "nodes_used")]
-    ['GPU allocated, %', 'CPU stranded, %', 'pods placed', 'nodes used']
+    ['GPU allocated (%)', 'CPU stranded (%)', 'pods placed', 'nodes used']
     """
     words = metric.removesuffix("_percent")
     if words.startswith("stranded_"):
-        return f"{resource_name(words.removeprefix('stranded_'))} stranded, %"
+        return f"{resource_name(words.removeprefix('stranded_'))} stranded (%)"
     if words.endswith("_allocated"):
-        return f"{resource_name(words.removesuffix('_allocated'))} allocated, %"
+        return f"{resource_name(words.removesuffix('_allocated'))} allocated (%)"
     return _LABELS.get(metric, metric.replace("_", " "))
 
 

@@ -1,4 +1,4 @@
-"""Pictures of nodes: what is packed on them, and how full they are of everything."""
+"""Per-node plots: pod packing and a utilization heatmap."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ from k8slab.errors import InputError, UnknownName
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
-# One hue from light to dark: size is an order, and lightness shows it to everyone.
+# Request size is ordinal, so use one hue from light to dark, which is also colorblind-safe.
 _SHADES: Final = ("#c6dbef", "#85b9dc", "#3f8ac2", "#0b559f")
 _FOREIGN, _FREE, _STRANDED, _EDGE, _MISSING = "#9a9a9a", "#f3f3f3", style.SECOND, "#8a8a8a", "#cccccc"
 _WIDTH: Final = 0.86
-_COLUMNS: Final = 160  # of the heatmap: more can't be told apart on a page
+_COLUMNS: Final = 160  # maximum heatmap columns that are distinguishable on a page
 
 
 @dataclass(frozen=True)
 class _Bars:
-    """What the packing picture shows, in cores, GiB, ...
+    """The data of the packing plot, in display units such as cores or GiB.
 
-    rows                          : int64[n]    the nodes, fullest first
-    allocatable, foreign, stranded: float64[n]
-    x, bottom, height             : float64[B]  the pods' blocks; x is a position in rows
-    limits                        : float64[<=3] that part the sizes; of all pods, so that two placements of
-                                    one workload are shaded alike
-    percent                       : requested and stranded of the whole cluster
+    rows                           : int64[n]      node rows, fullest first
+    allocatable, foreign, stranded : float64[n]    capacity, unattributed usage and stranded capacity
+    x, bottom, height              : float64[B]    one block per pod; x is an index into rows
+    limits                         : float64[<=3]  size class boundaries; computed over all pods, so that placements of
+                                                   the same workload use the same shades
+    percent                        : requested and stranded share of the whole cluster
     """
 
     rows: Ints
@@ -53,13 +53,33 @@ class _Bars:
 
 
 def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes | None = None) -> Axes:
-    """Nodes as bars as high as they are big, pods as blocks in them, stranded space hatched.
+    """Plot nodes as bars and pods as blocks, with stranded capacity hatched.
 
-    nodes    : how many to show; of more, every so-manyth from the fullest to the emptiest
-    resource : UnknownName if nothing counts it, InputError if no node has any
+    Larger requests are darker, usage not attributed to a pod is gray, and free capacity is pale. See
+    `k8slab.analysis.stranded` for the definition of stranded capacity.
 
-    Blocks are darker the more the pod requests; grey is usage that no pod explains. What is free
-    is pale, and hatched where it is stranded (k8slab.analysis.stranded says what that is).
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    nodes : int, default 40
+        The maximum number of nodes to show, sampled evenly from the fullest to the emptiest.
+    resource : str, default "cpu"
+        The resource to show.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    InputError
+        If no node has the resource, or `nodes` is less than 1.
+    UnknownName
+        If the resource is unknown.
     """
     bars = _bars(placement, nodes, resource)
     unit = style.for_people(resource)[1]
@@ -89,12 +109,22 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
 
 
 def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
-    """How full every node is of every resource: a column a node, a row a resource, but pods.
+    """Plot utilization with one column per node and one row per resource, except the pod count.
 
-    The nodes that are fullest on the average of their resources stand first.
+    Nodes are sorted by mean utilization, highest first. With more than 160 nodes, each column averages several. A cell
+    is gray if its nodes lack the resource. Cluster totals are on the right.
 
-    Of more than 160 nodes, a column is the mean of several. Where no node of a column has the
-    resource it is grey. The figure at the right is that of the whole cluster.
+    Parameters
+    ----------
+    placement : Placement
+        The result of `schedule`.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
     """
     frame = utilization(placement)
     schema = placement.cluster.schema.union(placement.workload.schema)
@@ -129,7 +159,7 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     return ax
 
 
-# --- what the packing picture shows
+# Packing plot data
 
 
 def _bars(placement: Placement, nodes: int, resource: str) -> _Bars:
@@ -137,12 +167,12 @@ def _bars(placement: Placement, nodes: int, resource: str) -> _Bars:
     if resource not in cluster.schema.names:
         raise UnknownName("resource", resource, cluster.schema.names)
     if nodes < 1:
-        raise InputError(f"a packing picture shows one node or more; asked for {nodes}")
+        raise InputError(f"nodes={nodes}; expected at least 1")
     r = cluster.schema.index(resource)
     requested, allocatable = node_usage(placement), cluster.allocatable
     rows = _spread_out(requested[r], allocatable[r], nodes)
     if len(rows) == 0:
-        raise InputError(f"no node has any {resource} to show")
+        raise InputError(f"nothing to plot: no node has any {resource}")
     lost = stranded_amounts(requested, allocatable, workload.requests.sum(axis=0))[r]
     requests, node_row, _ = all_pods(cluster, workload, placement, "namespace")
     scale = style.for_people(resource)[0]
@@ -157,7 +187,7 @@ def _bars(placement: Placement, nodes: int, resource: str) -> _Bars:
 
 
 def _spread_out(requested: Ints, allocatable: Ints, count: int) -> Ints:
-    """Rows of the nodes to show: by utilization, the highest first, evenly spaced if there are too many."""
+    """Return up to `count` node rows, sampled evenly in order of decreasing utilization."""
     has = np.flatnonzero(allocatable > 0)
     ranked = has[np.argsort(-requested[has] / allocatable[has], kind="stable")]
     if len(ranked) <= count:
@@ -166,24 +196,24 @@ def _spread_out(requested: Ints, allocatable: Ints, count: int) -> Ints:
 
 
 def _blocks(amount: Floats, node_row: npt.NDArray[np.int32], rows: Ints, nodes: int) -> tuple[Ints, Floats]:
-    """The pods on these nodes by position, the largest of each node first."""
+    """Return the bar index and height of each pod on these nodes, with the largest pod of each node first."""
     position = np.full(nodes + 1, -1, dtype=np.int64)
     position[rows] = np.arange(len(rows))
-    x = position[node_row]  # -1, unplaced, looks up the last entry, which is no node's
+    x = position[node_row]  # unplaced pods (-1) read the extra last entry, which is -1
     here = np.flatnonzero((x >= 0) & (amount > 0))
     order = here[np.lexsort((-amount[here], x[here]))]
     return x[order], amount[order]
 
 
 def _stacked(x: Ints, height: Floats) -> Floats:
-    """Each block's bottom: the sum of the blocks before it on its node."""
+    """Return each block's bottom: the total height of the earlier blocks on its node."""
     before = np.cumsum(height) - height
     first = np.searchsorted(x, x)
     return before - before[first]
 
 
 def _size_limits(amounts: Floats) -> Floats:
-    """Up to three round amounts that part those above 0 into sizes of like count."""
+    """Return up to three rounded boundaries that split the positive amounts into classes of similar count."""
     amounts = amounts[amounts > 0]
     if len(amounts) == 0:
         return np.empty(0)
@@ -201,7 +231,7 @@ def _size_texts(limits: Floats) -> list[str]:
 
 
 def _shades(limits: Floats) -> list[str]:
-    """A shade for each size that the limits part, from the lightest to the darkest."""
+    """Return one shade per size class, from light to dark."""
     count = len(limits) + 1 if len(limits) else 0
     return [_SHADES[i] for i in np.linspace(0, len(_SHADES) - 1, count).round().astype(int).tolist()]
 
@@ -211,14 +241,14 @@ def _draw_blocks(ax: Axes, bars: _Bars) -> None:
     top = bars.bottom + bars.height
     corners = np.stack([(left, bars.bottom), (left, top), (right, top), (right, bars.bottom)]).transpose(2, 0, 1)
     shades = np.array(_shades(bars.limits))[np.searchsorted(bars.limits, bars.height)]
-    # A white line parts blocks; many thin ones would be all line.
+    # Use thinner separators for many small blocks, which would otherwise be hidden.
     crowded = len(bars.x) > 25 * len(bars.rows)
     width = 0.2 if crowded else 0.6
     ax.add_collection(PolyCollection(list(corners), facecolors=shades, edgecolors="white", linewidths=width))
 
 
 def _name_nodes(ax: Axes, placement: Placement, rows: Ints) -> None:
-    """Names under the bars if there is room for them."""
+    """Label the bars with node names if they fit."""
     if len(rows) > 24:
         ax.set_xticks([])
         return
@@ -227,7 +257,7 @@ def _name_nodes(ax: Axes, placement: Placement, rows: Ints) -> None:
     ax.set_xticks(range(len(rows)), names, rotation=90 if upright else 0)
 
 
-# --- what the heatmap shows
+# Heatmap data
 
 
 def _whole_percent(placement: Placement, schema: ResourceSchema) -> dict[str, float]:
@@ -240,7 +270,7 @@ def _whole_percent(placement: Placement, schema: ResourceSchema) -> dict[str, fl
 
 
 def _binned(values: Floats, columns: int) -> Any:
-    """The means of `columns` runs of values, NaN left out; NaN for a run of nothing else."""
+    """Return the means of `columns` consecutive bins, ignoring NaN. A bin with only NaN gives NaN."""
     run = np.arange(len(values)) * columns // max(len(values), 1)
     known = ~np.isnan(values)
     count = np.bincount(run[known], minlength=columns)

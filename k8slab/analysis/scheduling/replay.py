@@ -1,4 +1,4 @@
-"""The pods of a placement coming and going once more, one after another."""
+"""Step-by-step replay of a placement's arrivals, departures and preemptions."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ if TYPE_CHECKING:
 
 
 class Retrace:
-    """A snapshot that is brought through a placement again; what is asked for must come in order.
+    """Replays a placement on a snapshot. Calls must use nondecreasing arrival numbers.
 
-    snapshot : fresh, its pods the workload's, in the workload's order
+    `snapshot` must be in the initial state and hold the workload's pods in workload order.
     """
 
     def __init__(self, placement: Placement, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
         self._placement = placement
         leave = np.full(len(placement), -1) if placement.departures is None else placement.departures
-        # Who had to go before its time leaves no node.
+        # A pod that was preempted before its departure has no node to leave.
         leaving = np.flatnonzero((leave >= 0) & (placement.node_rows >= 0))
         self._leaving = leaving[np.argsort(leave[leaving], kind="stable")]
         self._leave_at = leave[self._leaving]
         self._came = self._left = self._gone = self._given_up = 0
 
     def before(self, number: int) -> Snapshot:
-        """The cluster as the pod that arrived as `number` found it."""
+        """Return the snapshot just before the arrival with this number is scheduled."""
         while True:
             self._come(min(number, self._next_to_change()))
             self._see_off()
@@ -39,14 +39,14 @@ class Retrace:
             self._make_room()
 
     def after(self, number: int) -> Snapshot:
-        """The cluster once that pod was there, or was left without a node."""
+        """Return the snapshot just after the arrival with this number was placed or found unschedulable."""
         self.before(number)
         self._make_room()
         self._come(number + 1)
         return self.snapshot
 
     def _next_to_change(self) -> int:
-        """The number of the next pod before which others leave, or of which more comes than a node for it."""
+        """Return the number of the next arrival with a departure, a preemption or an abandoned nomination."""
         evictions, given_up, last = self._placement.evictions, self._placement.given_up, len(self._placement)
         leave = int(self._leave_at[self._left]) if self._left < len(self._leaving) else last
         return min(
@@ -56,7 +56,7 @@ class Retrace:
         )
 
     def _come(self, stop: int) -> None:
-        """Let all pods up to a number come, as nobody goes meanwhile."""
+        """Apply the arrivals before `stop` in one batch. No pod may depart in that range."""
         arrived = self._placement.arrival[self._came : stop]
         node_rows = self._placement.first_rows[arrived]
         if (node_rows >= 0).any():
@@ -64,14 +64,14 @@ class Retrace:
         self._came = stop
 
     def _see_off(self) -> None:
-        """Let those go that leave before the next pod comes."""
+        """Remove the pods that depart before the next arrival."""
         stop = int(np.searchsorted(self._leave_at, self._came, side="right"))
         for pod in self._leaving[self._left : stop].tolist():
             self.snapshot.forget(pod, int(self._placement.node_rows[pod]))
         self._left = stop
 
     def _make_room(self) -> None:
-        """Let those go that have to for the next pod."""
+        """Evict the victims of the next arrival, and clear its nomination if it was abandoned."""
         placement, snapshot = self._placement, self.snapshot
         while self._gone < len(placement.evictions) and placement.evictions[self._gone].by == self._came:
             eviction = placement.evictions[self._gone]

@@ -33,8 +33,8 @@ placement.explain(workload.names[0]).plot()    # one decision, node by node
 def keep_idle_nodes_idle(requested_cpu_milli, score):
     score[:] = np.where(requested_cpu_milli > 0, 100.0, 0.0)
 
-mine = k8slab.policy("kube-default").with_score(keep_idle_nodes_idle)
-k8slab.compare(cluster, workload, [{best}, mine]).to_html("mine.html")
+custom = k8slab.policy("kube-default").with_score(keep_idle_nodes_idle)
+k8slab.compare(cluster, workload, [{best}, custom]).to_html("custom.html")
 """
 
 

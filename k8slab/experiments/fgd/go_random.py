@@ -1,9 +1,9 @@
-"""Go's math/rand, draw for draw: what decides order, clones and ties in the FGD study.
+"""A bit-exact port of Go's math/rand, which determines pod order, pod clones and ties in the FGD study.
 
-An additive lagged Fibonacci generator, x[n] = x[n-607] + x[n-273] modulo 2^64 (Knuth, "The Art
-of Computer Programming" 2, §3.2.2). A seed fills the 607 cells by a Lehmer generator; they are
-then combined with a fixed table. Go ships the table; it is the state of the same recurrence
-after 7.8e12 steps, and a power of t modulo the recurrence's polynomial jumps there.
+The generator is an additive lagged Fibonacci generator, x[n] = x[n-607] + x[n-273] modulo 2^64 (Knuth, "The Art of
+Computer Programming", vol. 2, §3.2.2). Seeding fills the 607 cells from a Lehmer generator and XORs them with a
+fixed table. Go ships that table as constants. It is the state of the same recurrence after 7.8e12 steps, so this
+module computes it by jumping ahead with a power of t modulo the recurrence's characteristic polynomial.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Words = npt.NDArray[np.uint64]
 
 CELLS: Final = 607
 LAG: Final = 273
-START: Final = CELLS - LAG  # the feeding cursor of a fresh generator; the tapping one starts at 0
+START: Final = CELLS - LAG  # initial feed index; the tap index starts at 0
 HIGHEST_SEED: Final = 2**63 - 1
 _WARM_UP: Final = 7_800_000_000_000
 _LEHMER: Final = (48_271, 2**31 - 1)
@@ -31,9 +31,7 @@ _LOW: Final = 2**32 - 1
 
 
 class GoRandom:
-    """The global source of a Go program after rand.Seed(seed).
-
-    seed : 0 to 2^63 - 1
+    """The global random source of a Go program after `rand.Seed(seed)`, for a seed from 0 to 2^63 - 1.
 
     >>> [GoRandom(42).int63(), GoRandom(42).intn(100)]
     [3440579354231278675, 5]
@@ -44,7 +42,7 @@ class GoRandom:
         self._tap, self._feed = 0, START
 
     def uint64(self) -> int:
-        """The next word of the stream; everything else is made of these."""
+        """Return the next 64-bit word. All other draws are derived from these words."""
         self._tap = self._tap - 1 if self._tap else CELLS - 1
         self._feed = self._feed - 1 if self._feed else CELLS - 1
         word = (self._cells[self._feed] + self._cells[self._tap]) & _WORD
@@ -52,11 +50,11 @@ class GoRandom:
         return word
 
     def int63(self) -> int:
-        """0 to 2^63 - 1."""
+        """Return an integer from 0 to 2^63 - 1."""
         return self.uint64() & HIGHEST_SEED
 
     def intn(self, n: int) -> int:
-        """0 to n - 1, for n up to 2^31 - 1: high bits, with rejection, and a draw even for n = 1."""
+        """Return an integer from 0 to n - 1, for n < 2^31, by rejection sampling. Even n = 1 consumes a draw."""
         if n & (n - 1) == 0:
             return (self.int63() >> 32) & (n - 1)
         most = 2**31 - 1 - 2**31 % n
@@ -66,13 +64,13 @@ class GoRandom:
         return drawn % n
 
     def shuffle(self, items: list[Any]) -> None:
-        """In place, from the end; bounded by Lemire's multiply-and-shift, not as `intn`."""
+        """Shuffle in place, from the end. Unlike `intn`, this bounds draws with Lemire's multiply-and-shift."""
         for last in range(len(items) - 1, 0, -1):
             other = self._bounded(last + 1)
             items[last], items[other] = items[other], items[last]
 
     def perm(self, n: int) -> list[int]:
-        """A permutation of 0 to n - 1."""
+        """Return a permutation of 0 to n - 1."""
         order = [0] * n
         for i in range(n):
             j = self.intn(i + 1)
@@ -81,12 +79,12 @@ class GoRandom:
         return order
 
     def skip(self, draws: int) -> None:
-        """So many draws that somebody else takes."""
+        """Discard this many draws."""
         for _ in range(draws):
             self.uint64()
 
     def state(self) -> tuple[Words, npt.NDArray[np.int64]]:
-        """uint64[607] the cells and int64[2] the tapping and feeding cursor, for kernels that draw on."""
+        """Return the cells as uint64[607] and the tap and feed indices as int64[2], so that kernels can continue."""
         return np.array(self._cells, dtype=np.uint64), np.array([self._tap, self._feed], dtype=np.int64)
 
     def _bounded(self, n: int) -> int:
@@ -107,7 +105,7 @@ def _lehmer(seed: int) -> Iterator[int]:
 
 
 def _filled(seed: int, shifts: tuple[int, int]) -> Words:
-    """uint64[607]: each cell from three values of the Lehmer generator, shifted by so much, so much and 0."""
+    """Return uint64[607]. Each cell XORs three Lehmer values, shifted left by `shifts[0]`, `shifts[1]` and 0."""
     values = _lehmer(seed)
     for _ in range(20):
         next(values)
@@ -119,11 +117,11 @@ def _filled(seed: int, shifts: tuple[int, int]) -> Words:
 
 @functools.cache
 def _table() -> Words:
-    """Go's table of 607 words, which is the state after 7.8e12 steps from seed 1, in 0.1 s.
+    """Compute Go's table of 607 words, the state after 7.8e12 steps from seed 1. Takes 0.1 s.
 
-    Draw n writes cell (334 - n) mod 607, so the cells of a fresh state are, in order of age, the values
-    at (333 - k) mod 607, k = 0 .. 606. The value n steps later is the sum of c[k] * value[k], where the
-    c are the coefficients of t^n modulo t^607 - t^334 - 1.
+    Draw n writes cell (334 - n) mod 607, so the cells of a fresh state, oldest first, are those at (333 - k) mod 607
+    for k = 0 .. 606. The value n steps later is the sum of c[k] * value[k], where c holds the coefficients of t^n
+    modulo t^607 - t^334 - 1.
     """
     by_age = (START - 1 - np.arange(CELLS)) % CELLS
     values = np.concatenate([_filled(1, (20, 10))[by_age], np.zeros(CELLS - 1, dtype=np.uint64)])
@@ -132,13 +130,13 @@ def _table() -> Words:
     coefficients = _power(_WARM_UP)
     later = np.array([(coefficients * values[i : i + CELLS]).sum(dtype=np.uint64) for i in range(CELLS)])
     table = np.empty(CELLS, dtype=np.uint64)
-    # The oldest of them was written by draw n = 7.8e12 - 606.
+    # Draw n = 7.8e12 - 606 wrote the oldest of these values.
     table[(START - (_WARM_UP - CELLS + 1) - np.arange(CELLS)) % CELLS] = later
     return table
 
 
 def _power(exponent: int) -> Words:
-    """uint64[607]: the coefficients of t^exponent modulo t^607 - t^334 - 1, by squaring from the highest bit."""
+    """Return the coefficients of t^exponent modulo t^607 - t^334 - 1 as uint64[607], by repeated squaring."""
     power = np.zeros(CELLS, dtype=np.uint64)
     power[0] = 1
     for bit in f"{exponent:b}":
@@ -148,7 +146,10 @@ def _power(exponent: int) -> Words:
 
 
 def _reduced(polynomial: Words) -> Words:
-    """Modulo t^607 - t^334 - 1: t^d is t^(d-273) + t^(d-607). 273 at a time, so that none falls on another."""
+    """Reduce modulo t^607 - t^334 - 1, using t^d = t^(d-273) + t^(d-607).
+
+    Blocks of 273 coefficients ensure that no block is added to itself.
+    """
     end = len(polynomial)
     while end > CELLS:
         start = max(CELLS, end - LAG)

@@ -1,4 +1,4 @@
-"""The FGD study again: every trace, policy and seed, on all cores, and what the published values say of it."""
+"""Runs the FGD study for every trace, policy and seed in parallel, and compares it with the published values."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Finished = dict[str, Any]
 
 
 class Key(NamedTuple):
-    """Which run."""
+    """The identity of one run."""
 
     trace: str
     policy: str
@@ -47,22 +47,48 @@ def reproduce_fgd(
     workers: int | None = None,
     progress: bool = True,
 ) -> Reproduction:
-    """Run the study "Beware of Fragmentation" (USENIX ATC 2023) again: 17 traces, 6 policies, 10 seeds by default.
+    """Reproduce the study "Beware of Fragmentation" (USENIX ATC 2023).
 
-    folder    : of the published CSVs; None takes the embedded shapes, which are alike but not the trace
-    out       : where each run is written as it finishes, into runs.jsonl; runs that stand there already, of
-                the same inputs and version, aren't made again. A path is locked for the duration of the call
-    policies  : as the published tables call them ("06-FGD") or as k8slab does ("fgd")
-    published : the folder of allocation.csv.gz, frag_amount.csv.gz and frag_ratio.csv.gz to compare with; by default
-                the folder of the traces, if they are there
+    The full study has 17 traces, 6 policies and 10 seeds. The result does not depend on the number of workers.
 
-    The same arguments give the same result, whatever the number of workers. Raises InputError or UnknownName
-    before the first run if something can't be used, and Interrupted after Ctrl-C: the same call then goes on.
+    Parameters
+    ----------
+    folder : Path or None
+        The folder of the published CSVs. None uses the embedded data, which has the same pod shapes as the default
+        trace in a different order.
+    out : Path or OutputFolder
+        The folder in which each finished run is appended to runs.jsonl. Runs already recorded there for the same inputs
+        and version are not repeated. A path is locked for the duration of the call.
+    traces : iterable of str, optional
+        The trace names. By default, all 17, or only "default" if `folder` is None.
+    policies : iterable of str, optional
+        Published names such as "06-FGD", or k8slab names such as "fgd". By default, all six.
+    seeds : iterable of int, optional
+        The seeds. By default, 42 to 51.
+    published : Path, optional
+        The folder with the reference files allocation.csv.gz, frag_amount.csv.gz and frag_ratio.csv.gz. By default,
+        `folder` if it has them.
+    workers : int, optional
+        The number of parallel runs. By default, one per core.
+    progress : bool, default True
+        Whether to show a progress bar.
+
+    Returns
+    -------
+    Reproduction
+        The results of all runs.
+
+    Raises
+    ------
+    InputError, UnknownName
+        If an argument or input file is invalid. This is checked before the first run.
+    Interrupted
+        After Ctrl-C. Repeat the call to resume.
     """
     read = {name: read_trace(folder, name) for name in _traces(folder, traces)}
     keys = [Key(trace, policy, seed) for trace in read for seed in _seeds(seeds) for policy in _policies(policies)]
     if workers is not None and workers < 1:
-        raise InputError(f"workers={workers}: wanted 1 or more, or None for one a core")
+        raise InputError(f"workers={workers}: expected at least 1, or None for one per core")
     WORKERS.check(workers, "workers")
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
@@ -76,7 +102,7 @@ def reproduce_fgd(
             _run_all(missing, read, journal, workers, bar)
         except KeyboardInterrupt:
             done = sum(key in journal.finished for key in keys)
-            raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; the same command goes on") from None
+            raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; run it again to resume") from None
         return result.of([journal.finished[key] for key in keys])
 
 
@@ -110,9 +136,9 @@ def _run_all(keys: list[Key], read: dict[str, Trace], journal: Journal, workers:
 
 
 class Journal:
-    """Runs on disk, a JSON line each, written as they finish by any thread: a kill loses those in flight alone.
+    """A thread-safe log of finished runs, one JSON line each. Killing the process loses only running work.
 
-    finished : those of the same inputs and version; lines of others, and one that a kill cut off, are dropped
+    `finished` holds the runs that match the current inputs and version. Stale and truncated lines are dropped.
     """
 
     def __init__(self, folder: Path, read: dict[str, Trace]) -> None:
@@ -123,14 +149,14 @@ class Journal:
         self._log = AppendLog(self._path, "".join(self._kept()))
 
     def append(self, key: Key, finished: Finished) -> None:
-        """One more run."""
+        """Record a finished run."""
         line = json.dumps({"inputs": self._inputs[key.trace], **finished})
         with self._lock:
             self._log.append(f"{line}\n")
             self.finished[key] = finished
 
     def _kept(self) -> list[str]:
-        """The lines to keep: whole ones of these inputs, and those of traces that take no part now."""
+        """Load and return the complete lines that match the current inputs or belong to other traces."""
         lines = self._path.read_text("utf-8", "replace").splitlines(keepends=True) if self._path.is_file() else []
         kept = []
         for line in lines:
@@ -146,7 +172,7 @@ class Journal:
         return kept
 
 
-# -- what was asked for -------------------------------------------------------------
+# -- Argument handling --------------------------------------------------------------
 
 
 def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
@@ -154,18 +180,18 @@ def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
     if folder is None and asked != ["default"]:
         other = next(name for name in asked if name != "default")
         raise InputError(
-            f"trace {other!r}: without the folder of the published CSVs there are the embedded shapes of 'default' only"
+            f"trace {other!r}: only 'default' is embedded. Pass the folder of the published CSVs"
         )
     return asked
 
 
 def _policies(names: Iterable[str] | None) -> list[str]:
-    """The published names of policies asked for by either name, in the published order."""
+    """Resolve published or k8slab policy names to published names, in the published order."""
     ours = {name: label for label, name in POLICIES.items()}
     asked = list(names or POLICIES)
     for name in asked:
         if name not in POLICIES and name not in ours:
-            raise UnknownName("policy of the study", name, [*POLICIES, *ours])
+            raise UnknownName("FGD study policy", name, [*POLICIES, *ours])
     chosen = {ours.get(name, name) for name in asked}
     return [label for label in POLICIES if label in chosen]
 

@@ -1,4 +1,4 @@
-"""The result of running the FGD study again: tables, figures, and how far the published values are off."""
+"""The result of reproducing the FGD study: tables, figures and differences from the published values."""
 
 from __future__ import annotations
 
@@ -26,20 +26,27 @@ RANDOM: Final = "01-Random"
 _KEY: Final = ["trace", "policy", "seed"]
 _FAILED: Final = ["cpu_milli", "gpu_milli", "gpus", "models", "pods"]
 _SHARED_TEXT: Final = (
-    "The embedded shapes have the published trace's counts of pods and nodes of every shape, but not its order: "
-    "what comes out is like the published values, not equal to them. Give the folder of the published CSVs for those."
+    "The embedded data has the same node and pod shapes as the published trace, but a different order, so the results "
+    "only approximate the published values. For an exact reproduction, pass the folder of the published CSVs."
 )
 
 
 @dataclass(frozen=True, eq=False)
 class Reproduction:
-    """The runs of a reproduction as frames.
+    """The results of `reproduce_fgd`.
 
-    results   : a row a trace, policy and seed, with the columns of the published by_seed.csv
-    curves    : a row a trace, policy, seed and arrived load in % of the GPUs; NaN where nothing arrived
-    failures  : a row a trace, policy, seed and shape of pods that found no node, most pods first
-    published : the published curves, in the same form; None if they aren't at hand
-    sources   : what each trace was read from
+    Parameters
+    ----------
+    results : pandas.DataFrame
+        One row per trace, policy and seed, with the columns of the published by_seed.csv.
+    curves : pandas.DataFrame
+        One row per trace, policy, seed and load (arrived demand in % of GPU capacity). NaN if no pod arrived at a load.
+    failures : pandas.DataFrame
+        One row per trace, policy, seed and shape of unschedulable pods, most frequent first.
+    published : pandas.DataFrame or None
+        The published curves in the form of `curves`, if available.
+    sources : mapping of str to str
+        The source of each trace.
     """
 
     results: pd.DataFrame
@@ -50,12 +57,12 @@ class Reproduction:
 
     @classmethod
     def reading(cls, published: Path | None, sources: Mapping[str, str]) -> Reproduction:
-        """Without runs so far. InputError if the published values can't be read."""
+        """Return a result without runs, loading the published values. Raises InputError if they are unreadable."""
         nothing = pd.DataFrame()
         return cls(nothing, nothing, nothing, None if published is None else read_published(published), sources)
 
     def of(self, runs: Sequence[Mapping[str, Any]]) -> Reproduction:
-        """The same with these runs."""
+        """Return a copy that holds these runs."""
         results = pd.DataFrame([run["row"] for run in runs])
         loads = len(runs[0]["allocation"])
         curves = results[_KEY].loc[results.index.repeat(loads)].reset_index(drop=True)
@@ -68,15 +75,15 @@ class Reproduction:
 
     @property
     def embedded(self) -> bool:
-        """Whether it ran on the embedded shapes, not on the published trace."""
+        """Whether the runs used the embedded data instead of the published trace."""
         return any("embedded" in source for source in self.sources.values())
 
     @functools.cached_property
     def differences(self) -> pd.DataFrame:
-        """How the published values differ, a row a policy and curve: runs, values compared, equal, largest difference.
+        """The differences from the published values, with one row per policy and curve.
 
-        For 01-Random, whose draws are others, `gap` is the difference of the means at load 100, and `spread`
-        the standard error of such a difference. Empty where nothing published is at hand.
+        01-Random uses different random draws, so compare its means: `gap` is the difference of the means at load 100 %,
+        and `spread` is its standard error. The frame is empty without published values.
         """
         columns = ["policy", "curve", "runs", "compared", "equal", "largest", "gap", "spread"]
         if self.published is None or self.embedded:
@@ -93,31 +100,31 @@ class Reproduction:
         return pd.DataFrame(rows, columns=columns)
 
     def answer(self) -> str:
-        """What came out, in a sentence or two."""
+        """Return a short text with the unallocated GPUs per policy and the `verdict`."""
         names = self.results["trace"].tolist()
         trace = "default" if "default" in names else names[0]
         at_100 = self.results[self.results["trace"] == trace].groupby("policy")["alloc_100"].mean()
         if at_100.isna().all():
-            nothing = "no pod arrives near the load of 100 %, where policies are compared"
-            return f"On trace {trace} {nothing}. {self.verdict()}"
+            nothing = "no pod arrives near 100 % load, where the policies are compared"
+            return f"In trace {trace}, {nothing}. {self.verdict()}"
         left = (100 - at_100).sort_values(kind="stable")
         told = ", ".join(f"{policy.partition('-')[2]} {percent:.2f} %" for policy, percent in left.items())
-        return f"GPUs left unallocated when as much is asked as there is, on trace {trace}: {told}. {self.verdict()}"
+        return f"Unallocated GPUs when demand equals capacity (trace {trace}): {told}. {self.verdict()}"
 
     def verdict(self) -> str:
-        """What the published values say."""
+        """Return a sentence on the agreement with the published values."""
         if self.embedded:
             return _SHARED_TEXT
         exact = self.differences[self.differences["policy"] != RANDOM]
         if len(exact) == 0:
-            return "No published values were at hand to compare with."
+            return "No published values were available for comparison."
         compared, equal = int(exact["compared"].sum()), int(exact["equal"].sum())
         if compared == equal:
-            return f"All {compared:,} published values of the deterministic policies come out equal, to the last digit."
-        return f"Of {compared:,} published values of the deterministic policies {equal:,} come out equal."
+            return f"All {compared:,} published values of the deterministic policies match to the last digit."
+        return f"{equal:,} of {compared:,} published values of the deterministic policies match."
 
     def manifest(self) -> dict[str, Any]:
-        """What it was made from, and the hash of what came out."""
+        """Return the versions, the inputs and the hash of the results."""
         return {
             "study": "fgd",
             "versions": versions(),
@@ -130,7 +137,20 @@ class Reproduction:
     def save(self, folder: Path) -> list[Path]:
         """Write results, curves, failures and differences as CSV, manifest.json and, with pyarrow, results.parquet.
 
-        OutputError if one can't be written.
+        Parameters
+        ----------
+        folder : Path
+            The output folder.
+
+        Returns
+        -------
+        list of Path
+            The files that were written.
+
+        Raises
+        ------
+        OutputError
+            If a file cannot be written.
         """
         with OutputFolder(folder) as output:
             return self.write_tables(output)
@@ -146,13 +166,13 @@ class Reproduction:
         return written
 
     def to_html(self, path: Path) -> Path:
-        """Write the report, one HTML file that needs no other."""
+        """Write the report to `path` as a self-contained HTML file, and return the path."""
         from k8slab.analysis.fgd.reproduction import render
 
         return write_text(path, render(self))
 
     def save_figures(self, folder: Path) -> list[Path]:
-        """Write the paper's figures that these runs have, an SVG each."""
+        """Write each of the paper's figures that these runs cover to `folder` as SVG, and return the paths."""
         with OutputFolder(folder) as output:
             return self.write_figures(output)
 
@@ -171,19 +191,19 @@ class Reproduction:
 
 
 def _gap(at_100: pd.DataFrame, name: str) -> tuple[float, float]:
-    """The difference of the means, and the standard error of such a difference over traces and seeds."""
+    """Return the difference of the means and its standard error over traces and seeds."""
     gap = at_100[name].mean() - at_100[f"{name}_published"].mean()
     within = at_100.groupby("trace")[[name, f"{name}_published"]].var(ddof=1).mean().sum()
     return float(gap), float(np.sqrt(within / len(at_100)))
 
 
 def read_published(folder: Path) -> pd.DataFrame:
-    """Published curves: a row a trace, policy, seed and load. InputError with the file for what can't be read."""
+    """Read the published curves, one row per trace, policy, seed and load. Raises InputError on failure."""
     tables = []
     for name in CURVES:
         path = folder / f"{name}.csv.gz"
         if not path.exists():
-            raise InputError(f"no published values in {str(folder)!r}: there is no file {path.name}")
+            raise InputError(f"no published values in {str(folder)!r}: {path.name} is missing")
         wide = _read_curves(path)
         try:
             long = wide.melt(id_vars=_KEY, var_name="load", value_name=name)

@@ -1,4 +1,4 @@
-"""One run of the FGD study: a trace, a policy, a seed; and its samples binned as the published tables are."""
+"""One run of the FGD study for a trace, policy and seed, and the binning of its samples as in the published tables."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.fgd.trace import Arrivals, Trace
 from k8slab.kernels.scheduling import gpu as kernels
 
-# As the published tables call them -> as k8slab does.
+# published name -> k8slab name
 POLICIES: Final = {
     "01-Random": "fgd-random",
     "02-DotProd": "fgd-dot-product",
@@ -28,21 +28,22 @@ _CODES: Final = dict(
         strict=True,
     )
 )
-# The authors' largest node, whatever the cluster: 128 cores and 8 GPUs.
+# The authors' simulator fixes the largest node at 128 cores and 8 GPUs, regardless of the cluster.
 LARGEST: Final = kernels.Largest(128_000, 8_000)
 LOADS: Final = 131  # columns of the published tables: arrived load 0 .. 130 %
 
 
 @dataclass(frozen=True, eq=False)
 class FgdRun:
-    """Where each pod went, and the cluster after each. A pods that arrived.
+    """The placement of each of A arriving pods, and the cluster totals after each arrival.
 
-    node       : int64[A]  row of the trace's nodes, -1 where none could hold the pod
-    devices    : int64[A]  bits
-    arrived    : int64[A]  milli asked so far, failed pods included
-    used       : int64[A]  milli placed so far
-    fragmented : float64[A]  expected milli that typical pods can't use
-    nodes      : what is free at the end, rows as in the trace
+    pods       : int64[A]    pod row in the trace
+    node       : int64[A]    node row in the trace; -1 if the pod is unschedulable
+    devices    : int64[A]    bit mask of the assigned GPUs
+    arrived    : int64[A]    cumulative milli-GPU requested, including unschedulable pods
+    used       : int64[A]    cumulative milli-GPU allocated
+    fragmented : float64[A]  expected milli-GPU that typical pods cannot use
+    nodes      : the final free capacity, in the node order of the trace
     """
 
     trace: Trace
@@ -58,17 +59,17 @@ class FgdRun:
 
     @property
     def failed(self) -> npt.NDArray[np.bool_]:
-        """bool[A]: which pods found no node."""
+        """bool[A]: whether each pod was unschedulable."""
         return self.node < 0
 
     def failed_by_shape(self) -> list[tuple[tuple[int, int, int, str], int]]:
-        """((cpu, milli, devices, models), failed pods), most first."""
+        """Return ((cpu, milli, devices, models), unschedulable pods), most frequent first."""
         shapes, counts = np.unique(self.trace.pod_shape[self.pods[self.failed]], return_counts=True)
         order = np.argsort(-counts, kind="stable")
         return [(self.trace.shape_names[int(shapes[row])], int(counts[row])) for row in order]
 
     def classes(self) -> dict[str, float]:
-        """Idle milli at the end by what keeps typical pods from them; see kernels.scheduling.gpu.CLASSES."""
+        """Return the final idle milli-GPU per fragmentation class; see `kernels.scheduling.gpu.CLASSES`."""
         nodes, sums, one = self.nodes, np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
         for i in range(len(nodes.cpu)):
             kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, one)
@@ -77,9 +78,9 @@ class FgdRun:
 
 
 def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = None) -> FgdRun:
-    """Place a trace's pods by a policy of POLICIES. The same arguments give the same run.
+    """Place a trace's pods with a policy from `POLICIES`. The result is deterministic.
 
-    arrivals : trace.arrivals(seed), if they are at hand
+    `arrivals` may pass in `trace.arrivals(seed)` to avoid computing it again.
     """
     given = arrivals or trace.arrivals(seed)
     nodes = _rows(trace.nodes, given.node_rows)
@@ -103,20 +104,20 @@ def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = No
 
 
 def _rows(nodes: kernels.Nodes, rows: Ints) -> kernels.Nodes:
-    """A copy with these rows in this order."""
+    """Return a copy with these rows, in this order."""
     return kernels.Nodes(*(np.ascontiguousarray(column[rows]) for column in nodes))
 
 
-# -- the published tables ---------------------------------------------------------
+# -- Binning as in the published tables -------------------------------------------
 
 
 @dataclass(frozen=True, eq=False)
 class Curves:
-    """A run against arrived load, as the published tables have it: float64[131] each, NaN where nothing arrived.
+    """A run as a function of load, as in the published tables: float64[131] each, NaN if no pod arrived.
 
-    allocation  : % of all GPUs that is allocated, 2 decimals
-    frag_amount : fragmented milli in % of all GPUs, 2 decimals
-    frag_ratio  : fragmented milli in % of idle milli
+    allocation  : allocated share of all GPUs, in percent with 2 decimals
+    frag_amount : fragmented share of all GPUs, in percent with 2 decimals
+    frag_ratio  : fragmented share of idle GPUs, in percent
     """
 
     allocation: Floats
@@ -125,10 +126,10 @@ class Curves:
 
 
 def curves(run: FgdRun) -> Curves:
-    """The samples after each pod, averaged by arrived load in whole percent of the GPUs.
+    """Average the per-pod samples by load, in whole percent of GPU capacity.
 
-    Rounding is that of the authors' scripts, step by step: the simulator prints 2 decimals, a
-    script rounds load and allocation, pandas averages, and the averages are rounded again.
+    The rounding follows the authors' scripts step by step: the simulator prints 2 decimals, a script rounds load and
+    allocation, pandas averages, and the averages are rounded again.
     """
     gpus = run.trace.gpus
     load = np.rint(run.arrived / gpus / 10.0)
@@ -146,7 +147,7 @@ def curves(run: FgdRun) -> Curves:
 
 
 def _samples(load: Floats, column: int) -> slice:
-    """The samples of a column: at its load, and where there are none, within one percent. load : rising"""
+    """Return the samples at a column's load, or within one percent if there are none. `load` is ascending."""
     for slack in (0, 1):
         start = int(np.searchsorted(load, column - slack, side="left"))
         stop = int(np.searchsorted(load, column + slack, side="right"))
@@ -156,7 +157,7 @@ def _samples(load: Floats, column: int) -> slice:
 
 
 def printed(values: Floats) -> Floats:
-    """Rounded to 2 decimals as printf does: by the exact binary value, which a product by 100 may hide near a tie."""
+    """Round to 2 decimals like printf, by the exact binary value. Multiplying by 100 can hide it near a tie."""
     hundredths = values * 100.0
     rounded: Floats = np.rint(hundredths) / 100.0
     near = np.abs(np.abs(hundredths - np.floor(hundredths)) - 0.5) < 1e-4
@@ -166,12 +167,12 @@ def printed(values: Floats) -> Floats:
 
 
 def summary(run: FgdRun, table: Curves) -> dict[str, Any]:
-    """A run's row of results.csv."""
+    """Return the run's row of results.csv."""
     by_100 = run.arrived <= run.trace.gpus * kernels.WHOLE
     row: dict[str, Any] = {"trace": run.trace.name, "policy": run.policy, "seed": run.seed}
     row |= {f"alloc_{load}": float(table.allocation[load]) for load in (100, 130)}
     row |= {f"frag_amount_{load}": float(table.frag_amount[load]) for load in (50, 100, 130)}
-    # numpy's rounding, which takes a half to the even neighbour; Python's goes by the exact binary value.
+    # NumPy rounds halves to even, whereas Python's round() uses the exact binary value.
     row |= {f"frag_ratio_{load}": float(np.round(table.frag_ratio[load], 4)) for load in (50, 100, 130)}
     row["failed_pods"] = int(run.failed.sum())
     row["failed_pods_by_100"] = int((run.failed & by_100).sum())

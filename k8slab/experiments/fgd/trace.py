@@ -1,4 +1,4 @@
-"""The inputs of the FGD study: a trace's pods tuned to 130 % of the GPUs, in an order of the seed, and ranked nodes."""
+"""The inputs of the FGD study: a trace's pods, shuffled and resampled to 130 % of GPU capacity, and ranked nodes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from k8slab.experiments.fgd.go_random import GoRandom
 from k8slab.kernels.scheduling.gpu import WHOLE, Nodes, Shapes, Typical, idle_nodes
 from k8slab.policies.gpu_shapes import Shape, accepted, counted, most_frequent, pod_shapes, shapes_of, typical_of
 
-# The paper's 17 traces by the figure that they are drawn in. gpushare20 has no published values.
+# The paper's 17 traces, by figure number. gpushare20 has no published values.
 FIGURES: Final = {
     "7": ("default",),
     "11": ("gpushare40", "gpushare60", "gpushare80", "gpushare100"),
@@ -30,22 +30,23 @@ FIGURES: Final = {
     "14": ("cpu050", "cpu100", "cpu200", "cpu250"),
 }
 TRACES: Final = tuple(trace for traces in FIGURES.values() for trace in traces)
-LOAD_TENTHS: Final = 13  # what arrives, in tenths of the cluster's GPUs
-# Ten clients of the authors' simulator each draw one number between the pods' tuning and the nodes' ranks.
+LOAD_TENTHS: Final = 13  # total demand, in tenths of GPU capacity
+# Ten clients in the authors' simulator each draw one number after the pods are resampled and before the nodes are
+# ranked.
 WATCHERS: Final = 10
 
 
 
 @dataclass(frozen=True, eq=False)
 class Trace:
-    """A cluster and the pods of a trace, both by name, as kernels take them.
+    """A cluster and the pods of a trace as kernel inputs, both sorted by name.
 
-    nodes      : what is free when the cluster is empty, rows by name
-    pod_shape  : int64[P]  row of shapes
+    nodes      : the free capacity of the empty cluster
+    pod_shape  : int64[P]  row in `shapes`
     pod_memory : int64[P]  bytes
-    pod_milli  : int64[P]  milli of all its devices
-    source     : what it was read from
-    digest     : of the cluster and the pods, so that results of other inputs aren't taken for theirs
+    pod_milli  : int64[P]  milli-GPU, summed over the pod's devices
+    source     : description of the input
+    digest     : hash of the cluster and the pods, which identifies stale results
     """
 
     name: str
@@ -64,11 +65,11 @@ class Trace:
 
     @property
     def gpus(self) -> int:
-        """How many the cluster has."""
+        """The number of GPUs in the cluster."""
         return int(self.nodes.devices.sum())
 
     def arrivals(self, seed: int) -> Arrivals:
-        """The pods in the order of a seed, tuned to 130 % of the GPUs, and the nodes' ranks."""
+        """Shuffle the pods, resample them to 130 % of GPU capacity and rank the nodes, all from `seed`."""
         random = GoRandom(seed)
         random.skip(1)
         pods = list(range(len(self.pod_names)))
@@ -79,17 +80,17 @@ class Trace:
         return Arrivals(np.array(pods, dtype=np.int64), np.argsort(rank), *random.state())
 
     def _tuned(self, pods: list[int], random: GoRandom) -> list[int]:
-        """Pods taken away at random while they ask too much, or clones put behind while they ask too little."""
+        """Remove random pods while demand exceeds the target, or append random clones while it is below."""
         target = self.gpus * WHOLE * LOAD_TENTHS // 10
         milli = self.pod_milli.tolist()
-        # What the authors' loop compares with its target: a clone of several devices may overshoot.
+        # The authors' loop counts at most one GPU per clone against the target, so a multi-GPU clone may overshoot.
         of_each = np.minimum(self.pod_milli, WHOLE).tolist()
         asked = sum(milli)
         if asked >= target:
             while asked > target:
                 asked -= milli[pods.pop(random.intn(len(pods)))]
             return pods
-        # Only a draw that is too large ends it: at the target itself, pods without GPU are still drawn.
+        # Only a draw that exceeds the target ends the loop, so pods without GPUs are still added at the target.
         clone = random.intn(len(milli))
         while asked + of_each[clone] <= target:
             pods.append(clone)
@@ -100,11 +101,11 @@ class Trace:
 
 @dataclass(frozen=True, eq=False)
 class Arrivals:
-    """What a seed decides.
+    """The inputs of a run that depend on the seed.
 
-    pod_rows  : int64[A]  rows of Trace, as they arrive; a row may come more than once
-    node_rows : int64[N]  rows of Trace by rank; the first wins ties
-    words, cursors : the state of GoRandom from which 01-Random draws on
+    pod_rows       : int64[A]  pod rows of the trace in arrival order; clones repeat a row
+    node_rows      : int64[N]  node rows of the trace by rank; the first wins ties
+    words, cursors : the `GoRandom` state from which 01-Random continues to draw
     """
 
     pod_rows: Ints
@@ -114,9 +115,9 @@ class Arrivals:
 
 
 def read_trace(folder: Path | None, name: str) -> Trace:
-    """A trace from the folder of the published CSVs, or the embedded shapes (then only "default").
+    """Read a trace from the folder of the published CSVs, or the embedded "default" trace if it is None.
 
-    Raises InputError with file, line and column for what can't be used.
+    Raises InputError, with the file, line and column, for invalid input.
     """
     files = ("the embedded nodes", "the embedded pods")
     if folder is not None:
@@ -126,11 +127,11 @@ def read_trace(folder: Path | None, name: str) -> Trace:
 
 
 def _stamp(file: Path) -> tuple[int, int]:
-    """What is another when the file is."""
+    """Return the modification time and size of a file, as a cache key."""
     try:
         found = file.stat()
     except OSError:
-        return (0, 0)  # whoever reads it says what is wrong
+        return (0, 0)  # the reader reports the error
     return found.st_mtime_ns, found.st_size
 
 
@@ -143,12 +144,29 @@ def _read_trace(
     _check_devices(cluster, node_file)
     _check_models(workload, pod_file, cluster)
     if not workload.requests[:, workload.schema.index(GPU)].any():
-        raise InputError(f"{pod_file}: no pod asks a GPU; wanted some with num_gpu, to fill 130 % of the cluster's")
+        raise InputError(f"{pod_file}: no pod requests a GPU; expected pods with num_gpu > 0 to reach 130 % load")
     return trace_of(name, cluster, workload)
 
 
 def trace_of(name: str, cluster: Cluster, workload: Workload) -> Trace:
-    """A trace from a cluster and pods that have the resource "gpu" (milli) and the labels of `datasets.openb`."""
+    """Build an FGD trace from a cluster and a workload.
+
+    Both need the resource "gpu" (in milli-GPU) and the labels that `datasets.openb` sets.
+
+    Parameters
+    ----------
+    name : str
+        The name of the trace in results.
+    cluster : Cluster
+        The nodes.
+    workload : Workload
+        The pods.
+
+    Returns
+    -------
+    Trace
+        The nodes and pods as kernel inputs, sorted by name.
+    """
     by_name = np.argsort(np.array(cluster.names, dtype=object), kind="stable")
     models = cluster.labels[GPU_MODEL].values
     pods_by_name = np.argsort(np.array(workload.names, dtype=object), kind="stable")
@@ -185,7 +203,7 @@ def _check_devices(cluster: Cluster, file: str) -> None:
         if bad.any():
             row = int(np.argmax(bad))
             where = f"{file}, line {row + 2} (node {cluster.names[row]!r})"
-            raise InputError(f"{where}: {column} is {shown or gpus[row] // WHOLE}; wanted {wanted}")
+            raise InputError(f"{where}: {column} is {shown or gpus[row] // WHOLE}; expected {wanted}")
 
 
 def _check_models(workload: Workload, file: str, cluster: Cluster) -> None:
@@ -197,7 +215,7 @@ def _check_models(workload: Workload, file: str, cluster: Cluster) -> None:
             row = int(np.argmax(specs.codes == code))
             raise InputError(
                 f"{file}, line {row + 2} (pod {workload.names[row]!r}): gpu_spec is {spec!r}, but no node has the "
-                f"model {unknown[0]!r}; wanted models of the node list, joined by |: {', '.join(sorted(known))}"
+                f"model {unknown[0]!r}; expected models from the node list, joined by |: {', '.join(sorted(known))}"
             )
 
 

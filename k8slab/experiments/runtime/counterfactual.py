@@ -1,4 +1,4 @@
-"""The same time lived otherwise: pairs of runs that differ in one thing, and what can be said of that."""
+"""Counterfactual comparisons: pairs of runs with the same seed and different settings."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
 def lived_otherwise(
     base: Run, otherwise: Simulation, seeds: int, workers: int | None, progress: bool
 ) -> Counterfactual:
-    """See `Run.counterfactual`."""
+    """Run `otherwise` for the duration of `base`, then both for more seeds. See `Run.counterfactual`."""
     seeds = check_integer(seeds, "seeds", 1)
     SEEDS.check(seeds, "seeds")
     until_ns, runs = base.until_ns, 2 * seeds - 1
     span = f"{until_ns}ns"
-    what = f"{runs} runs of" if runs > 1 else "once more"
+    what = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
     further = [(one, one.seed + more) for more in range(1, seeds) for one in (base.simulation, otherwise)]
 
     def live(task: tuple[Simulation, int]) -> Metrics:
@@ -65,10 +65,25 @@ def lived_otherwise(
 
 
 class Counterfactual:
-    """Runs of the same time that differ in one thing, metric by metric and pod by pod.
+    """A comparison of runs that have the same seeds and different settings, by metric and by pod.
 
-    base, other : the Runs of the first seed
-    pairs       : the metrics of both, of each seed
+    `Run.counterfactual` creates it.
+
+    Parameters
+    ----------
+    base : Run
+        The original run, for the first seed.
+    other : Run
+        The run with the changed settings, for the first seed.
+    pairs : sequence of (dict, dict), optional
+        The `Run.metrics` of both runs for each seed. By default, those of `base` and `other`.
+
+    Attributes
+    ----------
+    base, other : Run
+        The runs of the first seed.
+    pairs : list of (dict, dict)
+        The metrics of both runs for each seed.
     """
 
     def __init__(self, base: Run, other: Run, pairs: Sequence[Pair] | None = None) -> None:
@@ -77,7 +92,7 @@ class Counterfactual:
         self.pairs = [(base.metrics, other.metrics)] if pairs is None else list(pairs)
 
     def _values(self) -> tuple[list[str], Floats, Floats]:
-        """The metrics that all runs have, and their values, float64[metrics, seeds], in the base and the other runs."""
+        """Return the metrics common to all runs, and their base and other values as float64[metrics, seeds]."""
         names = [name for name in self.pairs[0][0] if all(name in one and name in two for one, two in self.pairs)]
         base, other = (
             np.array([[pair[side][name][0] for pair in self.pairs] for name in names], dtype=np.float64)
@@ -93,15 +108,16 @@ class Counterfactual:
 
     @cached_property
     def frame(self) -> pd.DataFrame:
-        """One row a metric: metric, base, other, difference (other - base), low, high, verdict, pairs, unit.
+        """One row per metric, with the means over the seeds and the paired difference.
 
-        Of several pairs means; low and high are the 95 % interval of the mean of the paired differences, missing
-        for a single pair and for `exact` differences. See k8slab.experiments.statistics for the method.
+        The columns are metric, base, other, difference (other - base), low, high, verdict, pairs and unit. `low` and
+        `high` bound the 95 % confidence interval of the mean paired difference. They are missing for a single pair and
+        for `exact` differences. See `k8slab.experiments.statistics` for the method.
         """
         import pandas as pd
 
         names, base, other = self._values()
-        # Each metric for itself: one policy against one, so there is nothing to correct for.
+        # Each metric is tested separately. It has only one comparison, so no correction applies.
         found = [
             paired_differences(b[None], a, exact=self.exact)[0] if np.isfinite(b - a).all() else None
             for a, b in zip(base, other, strict=True)
@@ -119,15 +135,36 @@ class Counterfactual:
         )  # fmt: skip
 
     def save(self, path: str | Path) -> Path:
-        """Writes `frame` as CSV. OutputError if it can't be written."""
+        """Write `frame` as CSV.
+
+        Parameters
+        ----------
+        path : str or Path
+            The output file.
+
+        Returns
+        -------
+        Path
+            The file that was written.
+
+        Raises
+        ------
+        OutputError
+            If the file cannot be written.
+        """
         return write_text(Path(path), csv_text(self.frame))
 
     def pods(self) -> pd.DataFrame:
-        """One row a pod that came in both of the first pair, by name: its wait, restarts and node in each, and the
-        differences."""
+        """Compare the pods that arrived in both runs of the first seed, matched by name.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per pod, with its node, wait time, restarts and evictions in each run, and the differences.
+        """
         columns: list[Any] = ["pod", "node", *_DIFFERENCES]
         one, two = (
-            # A stateful set gives a name again: the first of it is compared with the first, and so on.
+            # A StatefulSet reuses pod names, so pods of the same name are matched by occurrence.
             pods[columns].assign(again=pods.groupby("pod").cumcount())
             for pods in (self.base.frames.pods, self.other.frames.pods)
         )

@@ -1,4 +1,4 @@
-"""What a simulated run was: frames, aggregates over time, plots, and the same time under another policy."""
+"""The result of a simulation: frames, metrics, plots and counterfactual comparisons."""
 
 from __future__ import annotations
 
@@ -38,27 +38,49 @@ if TYPE_CHECKING:
 DERIVED: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
                   "node_groups", "node_intervals", "descheduled")  # fmt: skip
 FRAME_NAMES: Final = (*DERIVED, *TABLES)
-# Those that a run has which was given a store.
+# The additional frames of a run that has a store.
 STORE_FRAMES: Final = ("commits", "leaderless")
 Metrics = dict[str, tuple[float, str]]
 
 
 class RunFrames(Mapping[str, "pd.DataFrame"]):
-    """The frames of a run, by name or as attributes: each is made when it is first asked for.
+    """The frames of a run, accessible by key or as attributes. Each is built on first access.
 
-    pods, nodes   : one row each, over the whole run
-    utilization   : the cluster over time
-    autoscaling   : what each autoscaler saw over time
-    events, scaling, node_scaling, disruptions, right_sizing, descheduling, healing, health, faults : what the loops
-                    told
-    node_groups   : nodes of each group over time, and what they cost
-    descheduled   : one row a pod that the descheduler had evicted, and where its replacement went
-    node_intervals: one row a node of a group: launched, joined, ended, what it cost
-    availability  : pods of each workload that were ready, and that really served, over time
-    detectors     : one row a failure detector: precision, recall, delay, and what its mistakes cost
-    detections    : one row an outage and detector
-    commits       : one row a turn that the store committed; of runs with a store alone, as is
-    leaderless    : one row a time in which nobody led the store
+    `k8slab.analysis.describe("run_" + name)` documents the columns of a frame.
+
+    Parameters
+    ----------
+    world : World
+        The final simulation state.
+    history : History
+        The time series derived from the journal.
+
+    Attributes
+    ----------
+    pods, nodes : pandas.DataFrame
+        One row per pod or node, over the whole run.
+    utilization : pandas.DataFrame
+        Cluster utilization over time.
+    autoscaling : pandas.DataFrame
+        The metrics that each pod autoscaler observed over time.
+    events, scaling, node_scaling, disruptions, right_sizing, descheduling, healing, health, faults : pandas.DataFrame
+        The event tables of the controllers.
+    node_groups : pandas.DataFrame
+        The size and cost of each node group over time.
+    descheduled : pandas.DataFrame
+        One row per pod that the descheduler evicted, with the node of its replacement.
+    node_intervals : pandas.DataFrame
+        One row per node of a node group: launch, join and removal times, and cost.
+    availability : pandas.DataFrame
+        The ready and serving pods of each workload over time.
+    detectors : pandas.DataFrame
+        One row per failure detector: precision, recall, delay and the cost of false positives.
+    detections : pandas.DataFrame
+        One row per node outage and detector.
+    commits : pandas.DataFrame
+        One row per controller step that the store committed. Only for runs with a store.
+    leaderless : pandas.DataFrame
+        One row per interval in which the store had no leader. Only for runs with a store.
     """
 
     def __init__(self, world: World, history: History) -> None:
@@ -98,7 +120,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     def __getattr__(self, name: str) -> pd.DataFrame:
         if name in self.__dict__.get("_names", ()):
             return self[name]
-        raise AttributeError(f"a run has no frame {name!r}; it has {', '.join(self._names)}")
+        raise AttributeError(f"the run has no frame {name!r}. Available frames: {', '.join(self._names)}")
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._names)
@@ -114,11 +136,33 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
 
 
 class Run:
-    """One simulated time of a cluster, from its beginning to `until_ns`.
+    """The result of simulating a cluster from time 0 to `until_ns`.
 
-    simulation  : what was run
-    seconds     : what it took, by the wall
-    interrupted : whether it ended before its time, by Ctrl-C
+    `Simulation.run` creates it. A run cannot be pickled, but its frames and metrics can.
+
+    Parameters
+    ----------
+    simulation : Simulation
+        The simulation that was run.
+    world : World
+        The final simulation state.
+    seconds : float
+        The wall-clock duration of the run, in seconds.
+    interrupted : bool, default False
+        Whether Ctrl-C ended the run early.
+
+    Attributes
+    ----------
+    simulation : Simulation
+        The simulation that was run.
+    until_ns : int
+        The simulated end time, in nanoseconds.
+    seconds : float
+        The wall-clock duration of the run, in seconds.
+    interrupted : bool
+        Whether Ctrl-C ended the run early.
+    frames : RunFrames
+        The result tables, such as `run.frames.pods`.
     """
 
     def __init__(self, simulation: Simulation, world: World, seconds: float, *, interrupted: bool = False) -> None:
@@ -135,26 +179,38 @@ class Run:
 
     @property
     def journal_entries(self) -> int:
-        """How many things happened to pods and nodes: rows of the state's journal."""
+        """The number of pod and node mutations in the journal."""
         return len(self._world.state.journal)
 
-    # -- numbers -----------------------------------------------------------------------
+    # -- Metrics -----------------------------------------------------------------------
 
     def summary(self) -> pd.DataFrame:
-        """One row a metric: metric, value, unit. Means are over the run's time, each value by how long it lasted."""
+        """Return `metrics` as a frame.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per metric, with the columns metric, value and unit. Means of pod counts, node counts and
+            utilization are time-weighted.
+        """
         from k8slab.analysis.runtime.run_frames import summary_frame
 
         return summary_frame(self.metrics)
 
     @cached_property
     def metrics(self) -> Metrics:
-        """metric -> (value, unit): what `summary` shows and `counterfactual` compares.
+        """A mapping from metric name to (value, unit), which `summary` shows and `counterfactual` compares.
 
-        pods_evicted     : that were told to leave a node, by whomever
-        pods_requeued    : times that a pod lost its node and waited again
-        pods_refused     : times that quotas or limits let a pod not in; only with namespaces
-        unavailable_mean : of the replicas that deployments and stateful sets wanted, those not serving; only with these
-        ..._told         : rows of the frame of that name
+        The less obvious metrics are:
+
+        - `pending_mean`, `pending_p50`, ...: statistics of the total time that each pod was pending.
+        - `running_mean`, `waiting_mean`: the time-weighted mean numbers of running and pending pods.
+        - `pods_evicted`: evictions and preemptions by any controller.
+        - `pods_requeued`: times that a pod lost its node and became pending again.
+        - `pods_refused`: admission rejections by quotas or limit ranges. Only for runs with namespaces.
+        - `unavailable_mean`: the share of desired replicas that were not serving. Only with Deployments or
+          StatefulSets.
+        - `NAME_told`: the number of rows in the frame NAME.
         """
         metrics = {**self._pod_metrics(), **self._wait_metrics(), **self._cluster_metrics(), **self._told_metrics()}
         if self.simulation.store is None:
@@ -206,7 +262,7 @@ class Run:
         return metrics if unavailable is None else {**metrics, "unavailable_mean": (unavailable, "percent")}
 
     def _rows(self, table: str, column: str, value: str) -> int:
-        """How many rows of a table that the loops told have this value."""
+        """Count the rows of an event table that have this value in this column."""
         return int((self._world.sink.columns(table)[column] == value).sum()) if self._world.sink.count(table) else 0
 
     def _told_metrics(self) -> Metrics:
@@ -214,42 +270,72 @@ class Run:
         from k8slab.analysis.runtime.descheduling_frames import descheduling_metrics
 
         told: Metrics = {f"{table}_told": (self._world.sink.count(table), "count") for table in TABLES}
-        # Drawn ahead; those of nodes that were taken away by then never were.
+        # Faults are drawn in advance. The frame omits those whose node had already been removed.
         told["faults_told"] = (len(self.frames.faults), "count")
         return {**node_metrics(self._world, self.until_ns), **descheduling_metrics(self._world), **told}
 
-    # -- another policy on the same time -------------------------------------------------
+    # -- Counterfactuals -----------------------------------------------------------------
 
     def counterfactual(
         self, policy: Any = None, *, seeds: int = 1, workers: int | None = None, progress: bool = True, **changes: Any
     ) -> Counterfactual:
-        """The same arrivals, lifetimes and faults under another policy (or other autoscalers, ...), and what differs.
+        """Repeat the run with another policy or other settings, and compare the results.
 
-        seeds    : so many pairs of runs, this run's seed and those after it. From two on each difference has an
-                   interval, from six on it may have a verdict: of one week alone nobody knows what is chance
-        workers  : processes for the runs of further seeds; one a core if not given, once they have lasted some seconds
-        progress : as `Simulation.run`; over all the runs that it takes
-        changes  : arguments of Simulation to replace, beside the policy
+        Both runs of a pair use the same seed, so they draw the same arrivals, lifetimes and faults.
 
-        Raises InputError for less than one seed, and Interrupted after Ctrl-C, with the pairs so far as `partial`.
+        Parameters
+        ----------
+        policy : str or Policy, optional
+            The alternative policy. By default, the policy is unchanged.
+        seeds : int, default 1
+            The number of run pairs, with consecutive seeds starting at this run's. One pair cannot separate an effect
+            from chance: confidence intervals need two pairs, and a significant result needs at least six.
+        workers : int, optional
+            The number of processes for the additional seeds. By default, one per core once the runs take a few seconds.
+        progress : bool, default True
+            Whether to show one progress bar for all runs.
+        **changes
+            Other arguments of `Simulation` to replace, such as `autoscalers`.
+
+        Returns
+        -------
+        Counterfactual
+            The paired results.
+
+        Raises
+        ------
+        InputError
+            If `seeds` is less than 1.
+        Interrupted
+            After Ctrl-C. Its `partial` attribute holds the completed pairs.
         """
         from k8slab.experiments.runtime.counterfactual import lived_otherwise
 
         return lived_otherwise(self, self.simulation.replaced(policy=policy, **changes), seeds, workers, progress)
 
-    # -- for people ------------------------------------------------------------------------
+    # -- Presentation and output -----------------------------------------------------------
 
     @property
     def plot(self) -> RunPlots:
-        """The pictures: `run.plot.timeline()` and the others."""
+        """The plots of the run, such as `run.plot.timeline()`."""
         from k8slab.analysis.runtime.run_plots import RunPlots
 
         return RunPlots(self)
 
     def healing_events(self, limit: int | None = None) -> list[SelfHealingEvent]:
-        """What was done about pods and nodes, and why, as the orchestration API tells it: oldest first.
+        """Return the self-healing actions as events of the orchestration API, oldest first.
 
-        limit : the last so many alone. The frame `healing` has the same as rows; time 0 is 1970 here.
+        The frame `healing` holds the same data as rows.
+
+        Parameters
+        ----------
+        limit : int, optional
+            Return only this many of the most recent events. By default, all.
+
+        Returns
+        -------
+        list of SelfHealingEvent
+            The events. Simulated time 0 corresponds to the Unix epoch.
         """
         from k8slab.application.health.healing_events import healing_event
 
@@ -265,36 +351,51 @@ class Run:
         return events
 
     def answer(self) -> str:
-        """The run in two or three sentences."""
+        """Summarize the run in a few sentences.
+
+        Returns
+        -------
+        str
+            The pod counts, wait times and CPU utilization, and any admission rejections.
+        """
         value = {name: number for name, (number, _) in self.metrics.items()}
-        cut = " before it was interrupted" if self.interrupted else ""
-        waited = f"one in a hundred waited {shown(value['pending_p99'], 's')} or longer for a node"
+        cut = " before the run was interrupted" if self.interrupted else ""
         if not value["pods_arrived"]:
             return f"No pods arrived in {format_duration(self.until_ns)}{cut}.{self._refused()}"
+        p95, p99 = (shown(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
+        waited = f"The p95 wait time was {p95}, and the p99 wait time was {p99}"
         if not value["pending_max"] > 0 and not value["pods_never_placed"]:
-            waited = "each found a node in the instant it came"
-        never = f"; {value['pods_never_placed']:,.0f} never found one" if value["pods_never_placed"] else ""
+            waited = "Every pod was scheduled on arrival"
+        unscheduled = int(value["pods_never_placed"])
+        never = f"; the run ended with {counted(unscheduled, 'pod')} never scheduled" if unscheduled else ""
         usage = "No node was ready."
         if np.isfinite(value["cpu_requested_mean"]):
             requested, used = (shown(value[f"cpu_{name}_mean"], "percent") for name in ("requested", "used"))
-            usage = f"They requested {requested} of the cores of ready nodes and used {used}."
+            usage = f"Pods requested {requested} of the allocatable CPU of ready nodes and used {used}."
+        running = f"{value['running_mean']:,.0f}"
         return (
-            f"In {format_duration(self.until_ns)}{cut} {value['pods_arrived']:,.0f} pods came, "
-            f"{value['running_mean']:,.0f} at a time on the mean; {waited}{never}. {usage}{self._refused()}"
+            f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{cut}; "
+            f"{running} {'was' if running == '1' else 'were'} running on average. "
+            f"{waited}{never}. {usage}{self._refused()}"
         )
 
     def _refused(self) -> str:
-        """What quotas and limits did, the most frequent of their reasons first."""
+        """Describe the admission rejections and their most frequent reason; empty if there were none."""
         told = self.frames.events
         reasons = told.loc[told["event"] == "FailedCreate", "detail"].value_counts()
         if not len(reasons):
             return ""
-        others = f", the most frequent of {len(reasons):,} reasons" if len(reasons) > 1 else ""
-        times = "once" if reasons.sum() == 1 else f"{reasons.sum():,} times"
-        return f" Admission let a pod not in {times}: {reasons.index[0]}{others}."
+        others = f" (the most frequent of {len(reasons):,} reasons)" if len(reasons) > 1 else ""
+        return f" Admission rejected {counted(int(reasons.sum()), 'pod creation')}: {reasons.index[0]}{others}."
 
     def nodes_text(self) -> str:
-        """How many nodes there were, for people: "200 nodes", or "2 to 41 nodes" where they came and went."""
+        """Describe the size of the cluster.
+
+        Returns
+        -------
+        str
+            Text such as "200 nodes", or "2 to 41 nodes" for the range of ready nodes under a node autoscaler.
+        """
         if "cloud" not in self._world.parts or not self._world.state.node_count:
             return counted(self._world.state.node_count, "node")
         ready = self._history.ready_nodes
@@ -310,29 +411,88 @@ class Run:
         return tuple(dict.fromkeys([*found, *missing_profile_notices(setup.policy, pods_by_scheduler(setup.parts))]))
 
     def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
-        """Write the report: one HTML file that needs no other. OutputError if it can't be written.
+        """Write the report as a self-contained HTML file.
 
-        against : what another policy made of the same time, shown beside
+        Parameters
+        ----------
+        path : str or Path
+            The output file.
+        against : Counterfactual, optional
+            A result of `counterfactual`, whose metrics are shown next to this run's.
+
+        Returns
+        -------
+        Path
+            The file that was written.
+
+        Raises
+        ------
+        OutputError
+            If the file cannot be written.
         """
         from k8slab.analysis.runtime.report import render
 
         return write_text(Path(path), render(self, against))
 
     def manifest(self) -> dict[str, Any]:
-        """What this was made from: versions, inputs, seed; with them the same bytes come again."""
+        """Return the versions, inputs and seed that reproduce this run exactly.
+
+        Returns
+        -------
+        dict
+            `Simulation.manifest()`, plus `until_ns` and `interrupted`.
+        """
         return {**self.simulation.manifest(), "until_ns": self.until_ns, "interrupted": self.interrupted}
 
     def save(self, folder: str | Path, *, suffix: str = ".csv") -> dict[str, Path]:
-        """Writes every frame as NAME.csv, .csv.gz or .parquet, summary too, and manifest.json; gives the files by name.
+        """Write every frame, the summary and manifest.json to a folder.
 
-        The same run gives the same bytes. Raises InputError for another suffix, OutputError
-        where the folder can't be written.
+        The same run always produces identical files.
+
+        Parameters
+        ----------
+        folder : str or Path
+            The output folder.
+        suffix : {".csv", ".csv.gz", ".parquet"}, default ".csv"
+            The format of the tables. Parquet needs pyarrow.
+
+        Returns
+        -------
+        dict of str to Path
+            The files that were written, by name.
+
+        Raises
+        ------
+        InputError
+            If the format is not supported.
+        OutputError
+            If a file cannot be written.
         """
         with OutputFolder(folder) as output:
             return self.write_tables(output, suffix=suffix)
 
     def write_tables(self, output: OutputFolder, *, suffix: str = ".csv") -> dict[str, Path]:
-        """Add the files of `save`, in the format `suffix`, to the open folder `output`. Return their paths by name."""
+        """Add the files of `save` to an open output folder.
+
+        Parameters
+        ----------
+        output : OutputFolder
+            The open folder.
+        suffix : {".csv", ".csv.gz", ".parquet"}, default ".csv"
+            The format of the tables.
+
+        Returns
+        -------
+        dict of str to Path
+            The files that were written, by name.
+
+        Raises
+        ------
+        InputError
+            If the format is not supported.
+        OutputError
+            If a file cannot be written.
+        """
         check_table_format(suffix)
         files: dict[str, Path] = {}
         for name, frame in (*self.frames.items(), ("summary", self.summary())):
@@ -347,8 +507,8 @@ class Run:
 
     def __reduce__(self) -> Never:
         raise TypeError(
-            "a Run can't be pickled: it holds the loops that made it. Give back its frames or metrics, as "
-            "run.frames.pods or run.metrics; or the Simulation, which gives the same run again"
+            "a Run cannot be pickled, because it holds live controllers. Pickle its frames or metrics (such as "
+            "run.frames.pods or run.metrics), or pickle the Simulation, which reproduces the run"
         )
 
     def __repr__(self) -> str:
@@ -376,7 +536,7 @@ class Run:
 def check_table_format(suffix: str) -> None:
     """Raise InputError unless tables can be written in the format `suffix`."""
     if suffix not in (".csv", ".csv.gz", ".parquet"):
-        raise InputError(f"suffix={suffix!r}; wanted one of .csv, .csv.gz, .parquet")
+        raise InputError(f"suffix={suffix!r}; expected one of .csv, .csv.gz, .parquet")
     if suffix == ".parquet":
         import pandas as pd
 

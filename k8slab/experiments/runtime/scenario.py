@@ -1,4 +1,4 @@
-"""A scenario: a TOML file that says what is to be simulated. Every error names the file, the key and the value."""
+"""Scenario files: TOML descriptions of simulations. Every error names the file, the key and the value."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from k8slab.validation import check_integer
 
 Table = Mapping[str, Any]
 
-# kind -> "module:Class", loaded when a scenario names it; its keys are the class's arguments.
+# kind -> "module:Class", imported on first use. The other keys of the table are the arguments of the class.
 AUTOSCALERS: Final[dict[str, str]] = {
     "horizontal": "k8slab.simulation.pod_autoscaling.horizontal:HorizontalAutoscaler",
     "threshold": "k8slab.simulation.pod_autoscaling.horizontal:ThresholdAutoscaler",
@@ -55,11 +55,16 @@ TOP: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "strea
 
 @dataclass(frozen=True)
 class Scenario:
-    """What a scenario file says.
+    """A parsed scenario file.
 
-    simulation : ready to run
-    until      : how long, as the file has it
-    source     : the file
+    Parameters
+    ----------
+    simulation : Simulation
+        The simulation, ready to run.
+    until : str, int or float
+        The simulated duration as written in the file: text such as "7d", or seconds.
+    source : str
+        The name of the file.
     """
 
     simulation: Simulation
@@ -70,23 +75,36 @@ class Scenario:
 def load_scenario(path: str | Path, **overrides: Any) -> Scenario:
     """Read a scenario file.
 
-    overrides : seed, policy or until that go before what the file says; None leaves the file's
-    schedulers : also load the pending pods of these schedulers, for a comparison with another policy
+    Parameters
+    ----------
+    path : str or Path
+        The TOML file. Paths inside it are relative to its folder.
+    **overrides
+        Values for `seed`, `policy` or `until` that replace those in the file; None keeps the file's value. `schedulers`
+        names more schedulers whose pending pods are loaded, for a comparison with another policy.
 
-    Raises InputError that names the file, the key and the value for TOML that can't be
-    parsed, a key that nothing has (and the nearest that there is), and a value that can't be used.
+    Returns
+    -------
+    Scenario
+        The simulation and its duration.
+
+    Raises
+    ------
+    InputError
+        For invalid TOML, an unknown key or an invalid value. The message names the file, the key and the value, and
+        suggests the closest valid key.
     """
     file = Path(path)
     return parse_scenario(read_text(file, "the scenario"), str(file), folder=file.parent, **overrides)
 
 
 def parse_scenario(text: str, source: str = "scenario", *, folder: Path | None = None, **overrides: Any) -> Scenario:
-    """The scenario of a TOML text, by the rules of `load_scenario`."""
+    """Parse a scenario from TOML text. See `load_scenario`."""
     return scenario_of(parse_toml(text, source), source, folder=folder, **overrides)
 
 
 def example_scenario() -> str:
-    """A scenario to begin with, every key of it explained: TOML."""
+    """Return the commented example scenario as TOML text."""
     return resources.files(__package__).joinpath("example_scenario.toml").read_text(encoding="utf-8")
 
 
@@ -98,7 +116,7 @@ def scenario_of(
     schedulers: tuple[str, ...] = (),
     **overrides: Any,
 ) -> Scenario:
-    """The scenario of a parsed table; other files that it names are looked for in `folder`."""
+    """Build a scenario from a parsed TOML table. Relative paths are resolved against `folder`."""
     reader = _Reader(source, Path() if folder is None else folder)
     settings = {**table, **{key: value for key, value in overrides.items() if value is not None}}
     reader.known_keys(settings, TOP, source)
@@ -109,7 +127,7 @@ def scenario_of(
     cluster, traces = reader.cluster_and_traces(settings)
     parts = [*traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:
-        raise InputError(f"{source}: nothing to run; wanted at least one trace, stream, {', '.join(WORKLOADS)}")
+        raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")
     until = settings.get("until", "1d")
     reader.checked("until", duration_ns, until, "", least_ns=1)
     faults = reader.named(settings, "fault", FAULTS)
@@ -130,20 +148,20 @@ def scenario_of(
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
     )  # fmt: skip
-    # What only its beginning tells, such as an autoscaler of a deployment that isn't there, with the file's name.
+    # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)
     return Scenario(simulation, until, source)
 
 
 @dataclass(frozen=True)
 class _Reader:
-    """Makes values of tables, and says where one can't be made."""
+    """Builds objects from TOML tables, and adds the location to every error."""
 
     source: str
     folder: Path
     schedulers: tuple[str, ...] = ()
 
-    # -- the parts ---------------------------------------------------------------------
+    # -- Sections ----------------------------------------------------------------------
 
     def cluster_and_traces(self, settings: Table) -> tuple[Cluster, list[Workload]]:
         """Read [cluster] and [[trace]]. All Kubernetes objects form one set, and their pods one trace."""
@@ -165,9 +183,9 @@ class _Reader:
         return cluster, traces
 
     def cluster(self, settings: Table) -> Cluster | list[Path]:
-        """[cluster] nodes = 100, zones = 3, or file = "nodes.csv" (or kubectl's output), or groups = [{...}].
+        """Read [cluster], which has `nodes` and `zones`, `file`, `groups` or `node_pools`.
 
-        Without it the cluster is what the groups of an autoscaler start with.
+        Without [cluster], the cluster consists of the initial nodes of the node autoscalers.
         """
         if "cluster" not in settings:
             return self.started_cluster(settings)
@@ -183,8 +201,8 @@ class _Reader:
             return self.pool_cluster(table)
         self.known_keys(table, ("nodes", "zones", "seed"), "[cluster]")
         if "nodes" not in table:
-            wanted = 'wanted nodes = 100 or file = "nodes.csv"'
-            raise InputError(f"{self.source}, [cluster]: neither nodes nor file; {wanted}")
+            wanted = 'expected nodes = 100 or file = "nodes.csv"'
+            raise InputError(f"{self.source}, [cluster]: no nodes are specified; {wanted}")
         if table == {"nodes": 0} and "autoscaler" in settings:
             schema = self.started_cluster(settings).schema
             return Cluster.of([], np.zeros((len(schema), 0), dtype=np.int64), schema)
@@ -192,18 +210,18 @@ class _Reader:
         return made
 
     def started_cluster(self, settings: Table) -> Cluster:
-        """What an [[autoscaler]] of kind cluster or karpenter starts with."""
+        """Return the initial nodes of the [[autoscaler]] tables of kind cluster or karpenter."""
         from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
         autoscalers = self.named(settings, "autoscaler", AUTOSCALERS)
         groups = [group for one in autoscalers for group in getattr(one, "groups", ())]
         if not groups:
-            raise InputError(f'{self.source}: no [cluster]; wanted one with nodes = 100, or file = "nodes.csv"')
-        made: Cluster = self.checked("no [cluster], and of the autoscalers", cluster_of, groups)
+            raise InputError(f'{self.source}: [cluster] is missing. Add it with nodes = 100 or file = "nodes.csv"')
+        made: Cluster = self.checked("initial nodes of the autoscalers ([cluster] is missing)", cluster_of, groups)
         return made
 
     def group_cluster(self, table: Table) -> Cluster:
-        """[cluster] groups = [{name = "web", instance_type = "general-4", initial = 3}], catalogue = "types.csv"."""
+        """Read [cluster] groups = [{name = "web", instance_type = "general-4", initial = 3}] and `catalogue`."""
         from k8slab.simulation.node_autoscaling.cluster_autoscaler import groups_of
         from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
@@ -214,7 +232,7 @@ class _Reader:
         return made
 
     def pool_cluster(self, table: Table) -> Cluster:
-        """[cluster] node_pools = [{name = "web", initial = {general-4 = 3}}], as Karpenter has them."""
+        """Read Karpenter node pools: [cluster] node_pools = [{name = "web", initial = {general-4 = 3}}]."""
         from k8slab.simulation.node_autoscaling.instance_types import cluster_of
         from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 
@@ -234,10 +252,10 @@ class _Reader:
         return found
 
     def trace(self, table: Table, where: str) -> Workload:
-        """[[trace]] file = "pods.csv", a workload with arrival_ns and duration_ns; or swf = "log.swf"."""
+        """Read a [[trace]]: file = "pods.csv" with arrival_ns and duration_ns, or swf = "log.swf"."""
         self.known_keys(table, ("file", "swf", "cores_per_pod"), where)
         if ("file" in table) == ("swf" in table):
-            raise InputError(f"{self.source}, {where}: wanted one of file and swf")
+            raise InputError(f"{self.source}, {where}: expected exactly one of the keys file and swf")
         if "file" in table:
             self.known_keys(table, ("file",), where)
             return self.workload_file(table["file"], f"{where} file")
@@ -248,7 +266,7 @@ class _Reader:
         return made
 
     def stream(self, table: Table, where: str, cluster: Cluster) -> PodStream:
-        """[[stream]] with pods = {requests = {...}} or {classes = 20} drawn to suit the cluster, or {file = ...}."""
+        """Read a [[stream]]. Its `pods` table has `requests`, `classes` (random sizes) or `file`."""
         made: PodStream = self.build(
             PodStream, table, where,
             pods=partial(self.shapes, cluster=cluster),
@@ -259,17 +277,17 @@ class _Reader:
         return made
 
     def arrivals(self, value: Any, where: str) -> Any:
-        """{kind = "poisson", every = "5s"}; or {kind = "replay", file = "pods.csv"} (or swf), that trace's times."""
+        """Read an arrival process: {kind = "poisson", every = "5s"}, or kind "replay" with `file` or `swf`."""
         table = self.table(value, where)
         if table.get("kind") != "replay":
             return self.kind(table, where, kinds={**ARRIVALS, "replay": Replay})
         trace = self.trace({key: given for key, given in table.items() if key != "kind"}, where)
         if trace.arrival_ns is None:
-            raise InputError(f"{self.source}, {where}: {table.get('file')!r} has no times; wanted a column arrival_ns")
+            raise InputError(f"{self.source}, {where}: {table.get('file')!r} has no arrival_ns column to replay")
         return Replay(trace.arrival_ns)
 
     def workloads(self, kind: type, table: Table, where: str) -> list[Any]:
-        """One workload, or `count` of them, which are called NAME-0, NAME-1, ..."""
+        """Read one workload, or `count` copies named NAME-0, NAME-1, ..."""
         count = table.get("count", 1)
         check_integer(count, f"{self.source}, {where}: count", 1)
         WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
@@ -286,14 +304,14 @@ class _Reader:
         return [self.build(kind, {**rest, "name": f"{made.name}-{n}"}, where, **makers) for n in range(count)]
 
     def shapes(self, value: Any, where: str, cluster: Cluster) -> Workload:
-        """The shapes that a stream's pods are drawn from."""
+        """Read the pod templates that a stream draws from."""
         table = self.table(value, where)
         if "file" in table:
             self.known_keys(table, ("file",), where)
             return self.workload_file(table["file"], f"{where} file")
         if "requests" in table:
             self.known_keys(table, ("requests", "priority", "tolerations", "namespace", "labels", "spec"), where)
-            # Checked as a workload's are, by one that is made for nothing else.
+            # A temporary Deployment validates the keys, so that streams and workloads follow the same rules.
             like = self.build(Deployment, {**table, "name": "pods"}, where)
             schema = ResourceSchema.of(like.requests)
             vector = schema.vector({"pods": 1, **{name: amount(name, value) for name, value in like.requests.items()}})
@@ -311,11 +329,11 @@ class _Reader:
         return made
 
     def distribution(self, value: Any, where: str) -> Any:
-        """A time span, or {kind = "exponential", mean = "1h"}."""
+        """Read a fixed duration, or a distribution such as {kind = "exponential", mean = "1h"}."""
         return self.kind(value, where, kinds=DISTRIBUTIONS) if isinstance(value, dict) else value
 
     def named(self, settings: Table, key: str, kinds: Mapping[str, str]) -> list[Any]:
-        """[[autoscaler]] or [[fault]]: of a kind that is loaded when it is named."""
+        """Read the [[autoscaler]] or [[fault]] tables, importing the class of each kind on demand."""
         found = []
         for table, where in self.tables(settings, key):
             name = self.kind_name(table, where, kinds)
@@ -330,7 +348,7 @@ class _Reader:
         return found
 
     def namespaces(self, settings: Table) -> list[Namespace]:
-        """[[namespace]] name = "team", quotas = [{hard = {"requests.cpu" = "10"}}], limits = [{max = {cpu = 2}}]."""
+        """Read the [[namespace]] tables, with their `quotas` and `limits`."""
         return [
             self.build(
                 Namespace, table, where, quotas=partial(self.each, Quota), limits=partial(self.each, LimitRange)
@@ -339,22 +357,22 @@ class _Reader:
         ]
 
     def each(self, kind: type, value: Any, where: str) -> list[Any]:
-        """One object for each table of a list."""
+        """Build one object per table of a list."""
         if not isinstance(value, list):
-            raise InputError(f"{self.source}, {where}: {describe(value)} is no list of tables; wanted [{{ ... }}]")
+            raise InputError(f"{self.source}, {where}: {describe(value)} is not a list of tables; expected [{{ ... }}]")
         return [self.build(kind, one, f"{where} {number}") for number, one in enumerate(value, start=1)]
 
-    # -- one value -----------------------------------------------------------------------
+    # -- Single values -------------------------------------------------------------------
 
     def kind(self, value: Any, where: str, kinds: Mapping[str, type]) -> Any:
-        """A table whose `kind` says which class it is, its other keys the arguments."""
+        """Build the class that the table's `kind` selects, with the other keys as arguments."""
         table = self.table(value, where)
         name = self.kind_name(table, where, kinds)
         return self.build(kinds[name], {k: v for k, v in table.items() if k != "kind"}, where, extra=("kind",))
 
     def kind_name(self, table: Table, where: str, kinds: Mapping[str, Any]) -> str:
         if "kind" not in table:
-            raise InputError(f"{self.source}, {where}: no kind; wanted one of {', '.join(kinds)}")
+            raise InputError(f"{self.source}, {where}: kind is missing; expected one of {', '.join(kinds)}")
         name = table["kind"]
         if name not in kinds:
             self.fail(f"{where}, kind", UnknownName("kind", name, kinds))
@@ -363,14 +381,14 @@ class _Reader:
     def build(
         self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (), **makers: Callable[[Any, str], Any]
     ) -> Any:
-        """An object whose arguments are a table's keys. makers : what makes an argument of a value"""
+        """Build a dataclass from the keys of a table. `converters` maps keys to functions that parse their values."""
         assert is_dataclass(kind), f"{kind} has no fields to read"
         table = self.table(value, where)
         known = {one.name: one for one in fields(kind) if one.init}
         self.known_keys(table, (*known, *extra), where)
         missing = [name for name, one in known.items() if _is_required(one) and name not in table]
         if missing:
-            raise InputError(f"{self.source}, {where}: {missing[0]} is missing; wanted {', '.join(missing)}")
+            raise InputError(f"{self.source}, {where}: {missing[0]} is missing. Add {', '.join(missing)}")
         arguments = {
             key: makers[key](given, f"{where}, {key}") if key in makers else _plain(given)
             for key, given in table.items()
@@ -381,7 +399,7 @@ class _Reader:
         """Return the paths of a `file` key, which holds one name or a list of names."""
         listed = names if isinstance(names, list) and names else [names]
         if not all(isinstance(name, str) for name in listed):
-            raise InputError(f"{self.source}, {where}: {describe(names)} is no file name")
+            raise InputError(f"{self.source}, {where}: {describe(names)} is not a file name")
         return [self.folder / name for name in listed]
 
     def workload_file(self, names: Any, where: str) -> Workload:
@@ -391,14 +409,14 @@ class _Reader:
 
     def table(self, value: Any, where: str) -> Table:
         if not isinstance(value, dict):
-            raise InputError(f"{self.source}, {where}: {describe(value)} is no table; wanted keys and values in {{ }}")
+            raise InputError(f"{self.source}, {where}: {describe(value)} is not a table; expected {{ key = value }}")
         return value
 
     def tables(self, settings: Table, key: str) -> list[tuple[Table, str]]:
-        """The [[key]] tables, each with the words that errors call it by."""
+        """Return the [[key]] tables, each with its location for error messages."""
         listed = settings.get(key, [])
         if not isinstance(listed, list):
-            raise InputError(f"{self.source}: {key} is no list of tables; wanted [[{key}]]")
+            raise InputError(f"{self.source}: {key} is not a list of tables; expected [[{key}]]")
         found = []
         for number, table in enumerate(listed, start=1):
             name = table.get("name") if isinstance(table, dict) else None
@@ -412,7 +430,7 @@ class _Reader:
                 self.fail(where if where != self.source else "", UnknownName("key", key, known))
 
     def checked(self, where: str, make: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-        """What `make` makes; its errors say where."""
+        """Call a function, and add the location to its errors."""
         try:
             return make(*arguments, **named)
         except K8slabError as error:
@@ -435,5 +453,5 @@ def _is_required(one: Any) -> bool:
 
 
 def _plain(value: Any) -> Any:
-    """TOML's lists as tuples, which values are made of."""
+    """Convert TOML lists to tuples, recursively, so that the values are immutable."""
     return tuple(_plain(one) for one in value) if isinstance(value, list) else value

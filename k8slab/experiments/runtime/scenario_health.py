@@ -1,4 +1,4 @@
-"""What a scenario says of health: detectors, budgets, drains and probes; and whether all that it names is there."""
+"""The health sections of a scenario: failure detectors, disruption budgets, drains and probes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 Table = Mapping[str, Any]
 FAULTS: Final = {kind: f"{fault.__module__}:{fault.__name__}" for kind, fault in KINDS.items()}
 DETECTORS: Final[dict[str, type]] = {"lease": LeaseMonitor, "timeout": FixedTimeout, "phi": PhiAccrual}
-# What [health] says by itself; budgets, drains and probes are tables of their own.
+# The scalar keys of [health]. Detectors, budgets, drains and probes have their own tables.
 _PLAIN_KEYS: Final = tuple(
     one.name for one in fields(Health) if one.name not in ("detector", "compare", "budgets", "drains", "probes")
 )
@@ -36,9 +36,9 @@ _TIMES: Final = "_ns"
 
 
 def health_of(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequence[Any]) -> Health | None:
-    """[health], its [health.detector], [health.compare.NAME] and [health.probes.WORKLOAD], [[budget]] and [[drain]].
+    """Read [health] with its detector, compare and probes tables, and [[budget]] and [[drain]].
 
-    None where there is none of these: then Kubernetes' own ways.
+    Returns None if the scenario has none of them, in which case the Kubernetes defaults apply.
     """
     if not {"health", "budget", "drain"} & settings.keys():
         return None
@@ -63,7 +63,7 @@ def health_of(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequenc
 def check_faults(
     reader: _Reader, settings: Table, faults: Sequence[Fault], cluster: Cluster, autoscalers: Sequence[object] = ()
 ) -> None:
-    """Raise for a fault on a node, label or value that isn't there, before anything runs."""
+    """Raise InputError before the run if a fault names an unknown node, label or label value."""
     targets = FaultTargets(cluster.names, cluster.labels, launch_labels(autoscalers))
     for (_, where), fault in zip(reader.tables(settings, "fault"), faults, strict=True):
         reader.checked(where, fault.draw, targets, 1, np.random.default_rng(0))
@@ -94,7 +94,7 @@ def _is_there(reader: _Reader, where: str, kind: str, name: str, known: Sequence
 
 
 def _detector(reader: _Reader, value: Any, where: str) -> FailureDetector:
-    """{kind = "phi", threshold = 8}; times are called as the detector's without _ns, and are given as "50s"."""
+    """Read a detector such as {kind = "phi", threshold = 8}. Time fields omit `_ns` and take values like "50s"."""
     table = reader.table(value, where)
     kind = DETECTORS[reader.kind_name(table, where, DETECTORS)]
     known = {one.name.removesuffix(_TIMES): one.name for one in fields(kind)}
@@ -109,7 +109,7 @@ def _detector(reader: _Reader, value: Any, where: str) -> FailureDetector:
 
 
 def _probes(reader: _Reader, value: Any, where: str) -> Probes:
-    """liveness = {period_seconds = 5}, readiness = {}, startup = {...}, timeout_seconds, latency_seconds."""
+    """Read the liveness, readiness and startup tables, and `timeout_seconds` and `latency_seconds`."""
     table = reader.table(value, where)
     reader.known_keys(table, tuple(one.name for one in fields(Probes)), where)
     keys = tuple(one.name for one in fields(Probe) if one.name != "kind")

@@ -1,4 +1,4 @@
-"""Simulation: a cluster lives for a time, under a policy, autoscalers and faults, from one seed."""
+"""The discrete-event simulation of a cluster under a policy, autoscalers and faults."""
 
 from __future__ import annotations
 
@@ -30,30 +30,55 @@ if TYPE_CHECKING:
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.workloads.specs import Part
 
-# So many objects are made before cyclic garbage is looked for; Python's own is 700.
+# The number of allocations between cyclic garbage collections during a run. Python's default is 700.
 _OBJECTS: Final = 200_000
 Progress = bool | Callable[[int], None]
 
 
 class Simulation:
-    """What is to be simulated; `run` makes a run of it, as often as you like, the same each time.
+    """The inputs and settings of a cluster simulation.
 
-    cluster     : the nodes, and what already runs there; it may be empty, for a node autoscaler to fill
-    workload    : a Workload, whose pods come at its arrival_ns (at once, if it has none) and run for its
-                  duration_ns (on and on); or a PodStream, Deployment, StatefulSet, Job or DaemonSet; or several
-    autoscalers : of k8slab.simulation.pod_autoscaling.horizontal
-    faults      : of k8slab.simulation.health.faults
-    health      : who watches and heals, see k8slab.simulation.health.specs.Health; Kubernetes' own ways by default
-    store       : a k8slab.simulation.Store, through which all loops write: they act once it has committed, and
-                  not while nobody leads it. By default what is decided takes effect at once
-    policy      : a name of policy_names(), or a Policy
-    namespaces  : k8slab.simulation.namespaces.Namespace, whose quotas and limits every pod that enters must pass
-    priority_classes : name -> value, for quotas of the scope PriorityClass
-    seed        : everything random is a function of it
-    gpu_model   : "devices" or "pooled", as in `schedule`; applies to the scheduler and to the node autoscalers
+    `run` can be called repeatedly, and returns the same result each time.
 
-    Raises InputError for what can't be simulated.
+    Parameters
+    ----------
+    cluster : Cluster
+        The nodes, including any pods that already run on them. It may be empty if a node autoscaler adds nodes.
+    workload : Workload, PodStream, Deployment, StatefulSet, Job or DaemonSet, or a sequence of these
+        The sources of pods. The pods of a `Workload` arrive at `arrival_ns` (by default, at time 0) and run for
+        `duration_ns` (by default, indefinitely).
+    autoscalers : sequence, default ()
+        Pod autoscalers, node autoscalers and deschedulers, such as `HorizontalAutoscaler` or `ClusterAutoscaler`.
+    faults : sequence of Fault, default ()
+        The faults to inject, such as `NodeFailures`.
+    health : Health, optional
+        Failure detection, probes, disruption budgets and drains. By default, the Kubernetes defaults.
+    store : Store, optional
+        A replicated store that controllers write through. Their actions take effect when it commits, and stall while it
+        has no leader. By default, actions take effect immediately.
+    policy : str or Policy, default "kube-default"
+        A name from `policy_names()`, or a custom policy.
+    namespaces : sequence of Namespace, default ()
+        Namespaces whose quotas and limit ranges are enforced at admission.
+    priority_classes : mapping of str to int, optional
+        The value of each priority class, for quotas with the PriorityClass scope.
+    seed : int, default 0
+        The seed of all random draws.
+    gpu_model : {"devices", "pooled"}, default "devices"
+        The GPU model of the scheduler and the node autoscalers, as in `schedule`.
 
+    Attributes
+    ----------
+    parts : tuple
+        The `workload` argument as a tuple. The other arguments are stored under their own names.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid.
+
+    Examples
+    --------
     >>> import k8slab
     >>> cluster = k8slab.Cluster.synthetic(nodes=3)
     >>> k8slab.Simulation(cluster, k8slab.Workload.synthetic(pods=20)).run(until="1h")
@@ -82,7 +107,7 @@ class Simulation:
         from k8slab.simulation.node_autoscaling.node_labels import launch_labels, warn_of_missing_labels
 
         if not isinstance(cluster, ClusterType):
-            raise InputError(f"cluster is a {type(cluster).__name__}; wanted a k8slab.Cluster")
+            raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster")
         self.cluster = cluster
         self.parts = _parts_of(workload)
         _check_resources(self.parts, cluster)
@@ -104,13 +129,27 @@ class Simulation:
         self.gpu_model = check_gpu_model(gpu_model)
 
     def run(self, until: str | int | float = "1d", *, progress: Progress = True) -> Run:
-        """Live from 0 to `until`: "7d", "90m", or seconds.
+        """Simulate the cluster from time 0 to `until`.
 
-        progress : whether to show virtual time and time left once it has lasted two seconds; or a function that is
-                   called after each instant with its time in ns
+        Parameters
+        ----------
+        until : str, int or float, default "1d"
+            The simulated duration: text such as "7d" or "90m", or a number of seconds.
+        progress : bool or callable, default True
+            Whether to show a progress bar once the run has taken two seconds. A callable is instead called after each
+            time step with the simulated time in nanoseconds.
 
-        Raises InputError for a time that is none, and Interrupted after Ctrl-C: its `partial` is the
-        Run up to that instant.
+        Returns
+        -------
+        Run
+            The frames, metrics and plots of the run.
+
+        Raises
+        ------
+        InputError
+            If `until` is not a positive duration, or the inputs are inconsistent.
+        Interrupted
+            After Ctrl-C. Its `partial` attribute holds the `Run` up to that time.
         """
         from k8slab.experiments.runtime.run import Run
 
@@ -136,11 +175,28 @@ class Simulation:
         return Run(self, world, time.perf_counter() - began)
 
     def check(self) -> None:
-        """Raises InputError for whatever `run` would raise it for before it lives: two workloads of one name, say."""
+        """Validate the inputs without running the simulation.
+
+        Raises
+        ------
+        InputError
+            For any error that `run` would raise at startup, such as two workloads with the same name.
+        """
         self._world(1)
 
     def replaced(self, **changes: Any) -> Simulation:
-        """The same with other arguments; None leaves one as it is."""
+        """Return a copy with some arguments replaced.
+
+        Parameters
+        ----------
+        **changes
+            Arguments of `Simulation`. A value of None keeps the current argument.
+
+        Returns
+        -------
+        Simulation
+            The new simulation.
+        """
         arguments: dict[str, Any] = {
             "autoscalers": self.autoscalers, "faults": self.faults, "health": self.health, "store": self.store,
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
@@ -151,7 +207,13 @@ class Simulation:
         return Simulation(cluster, workload, **{**arguments, **given})
 
     def manifest(self) -> dict[str, Any]:
-        """Versions, the cluster's hash, what runs there, the policy and the seed."""
+        """Return the versions, inputs and settings that determine the result.
+
+        Returns
+        -------
+        dict
+            A JSON-compatible description that includes the hash of the cluster, the workloads, the policy and the seed.
+        """
         from k8slab.datasets import Workload
         from k8slab.experiments import manifest
 
@@ -219,12 +281,12 @@ def _parts_of(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     for part in parts:
         if not isinstance(part, kinds):
             names = ", ".join(kind.__name__ for kind in kinds)
-            raise InputError(f"workload holds a {type(part).__name__}; wanted one of {names}")
+            raise InputError(f"workload contains a {type(part).__name__}; expected one of {names}")
     return parts
 
 
 def _sequential_pods(parts: Sequence[Part]) -> int:
-    """Count the pods that may start one after another in a single instant, if they start or finish in no time."""
+    """Count the pods that may start in sequence at the same time, if they start or finish in zero time."""
     from k8slab.simulation.workloads.specs import Job, StatefulSet
 
     replicas = sum(part.replicas for part in parts if isinstance(part, StatefulSet))
@@ -232,7 +294,7 @@ def _sequential_pods(parts: Sequence[Part]) -> int:
 
 
 def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
-    """UnknownName for a request that no node could ever hold, as it is misspelt: "cpus". Traces ask what they ask."""
+    """Raise UnknownName for a misspelled resource such as "cpus". Traces are not checked."""
     from k8slab.datasets import Workload
     from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, is_known
     from k8slab.simulation.workloads.specs import PodStream
@@ -245,14 +307,17 @@ def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
         for name in asked:
             if name not in there and not is_known(name):
                 known = {CPU, MEMORY, EPHEMERAL_STORAGE, *there}
-                hint = f'In the requests of {part.name!r}; others are named as "nvidia.com/gpu".'
+                hint = f'Check the requests of {part.name!r}. Extended resources have names like "nvidia.com/gpu".'
                 raise UnknownName("resource", name, known, hint)
 
 
 @contextmanager
 def _rarely_collected() -> Iterator[None]:
-    """Cyclic garbage is looked for seldom: what a run makes is kept, has no cycles, and took a fifth of its time to
-    be looked through again and again."""
+    """Run the cyclic garbage collector less often.
+
+    The objects of a run are long-lived and have no cycles. Rescanning them at the default threshold takes a fifth of
+    the run time.
+    """
     before = gc.get_threshold()
     if before[0]:
         gc.set_threshold(max(before[0], _OBJECTS), *before[1:])
@@ -264,7 +329,7 @@ def _rarely_collected() -> Iterator[None]:
 
 @contextmanager
 def _stoppable() -> Iterator[threading.Event]:
-    """An event that Ctrl-C sets, so that the run ends between two instants and not within one."""
+    """Yield an event that Ctrl-C sets, so that the run stops between time steps and not during one."""
     stop = threading.Event()
     if threading.current_thread() is not threading.main_thread():
         yield stop
