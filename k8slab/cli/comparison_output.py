@@ -63,7 +63,7 @@ def _ranking(result: Comparison) -> Table:
     metric, current = result.headline, result.current
     reference = result.baseline if current is None else result.CURRENT
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for heading in ("policy", f"{label_of(metric)}, 95 % CI", "placed", f"vs {reference}"):
+    for heading in ("policy", f"{label_of(metric)}, CI", "placed", f"vs {reference}"):
         table.add_column(plain(heading), justify="right" if heading == "placed" else "left", no_wrap=True)
     summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
     gaps = {

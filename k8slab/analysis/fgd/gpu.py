@@ -178,7 +178,7 @@ def gpu_curve(placements: Mapping[str, Placement], column: str = "fragmented_per
     style.legend(ax, "policy")
     ax.margins(x=0.01)
     title, y = _CURVES[column]
-    return style.finish(ax, title, "arrived GPU demand (% of capacity)", y)
+    return style.finish(ax, title, "Arrived GPU demand (% of capacity)", style.sentence(y))
 
 
 def class_bars(placements: Mapping[str, Placement], ax: Axes | None = None) -> Axes:
@@ -207,7 +207,7 @@ def class_bars(placements: Mapping[str, Placement], ax: Axes | None = None) -> A
     ax.set_yticks(np.arange(len(frames)), list(frames))
     ax.set_ylim(len(frames) - 0.4, -0.6)
     style.legend(ax, "for a typical pod")
-    style.finish(ax, "Idle GPUs by fragmentation class", "idle GPUs in the final state", "", grid="x")
+    style.finish(ax, "Idle GPUs by fragmentation class", "Idle GPUs in the final state", "", grid="x")
     style.names_on_y(ax)
     return ax
 
@@ -240,7 +240,8 @@ def failure_bars(placement: Placement, ax: Axes | None = None) -> Axes:
     ax.margins(x=0.08)
     rest = int(frame["pods"].sum() - shown["pods"].sum())
     note = f"{int(frame['pods'].sum()):,} pods in total{f'; {rest:,} have other shapes' if rest else ''}."
-    style.finish(ax, "Unschedulable pods by request", "pods", "", note=note, grid="x")
+    style.finish(ax, "Unschedulable pods by request", "Pods", "", note=note, grid="x")
+    style.whole_ticks(ax.xaxis)
     style.names_on_y(ax)
     return ax
 

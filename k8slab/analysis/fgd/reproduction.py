@@ -25,8 +25,8 @@ _NAMES: Final = {
     "01-Random": "random", "02-DotProd": "dot product", "03-GpuClustering": "GPU clustering",
     "04-GpuPacking": "GPU packing", "05-BestFit": "best fit", "06-FGD": "FGD",
 }  # fmt: skip
-_ARRIVED: Final = "arrived GPU demand (% of capacity)"
-_UNALLOCATED: Final = "unallocated GPUs (% of capacity)"
+_ARRIVED: Final = "Arrived GPU demand (% of capacity)"
+_UNALLOCATED: Final = "Unallocated GPUs (% of capacity)"
 _CURVE_LABELS: Final = {
     "allocation": "allocation", "frag_amount": "fragmented share of capacity", "frag_ratio": "fragmented share of idle",
 }  # fmt: skip
@@ -91,7 +91,7 @@ def fragmentation(curves: pd.DataFrame, column: str, ax: Axes | None = None) -> 
         ax.set_ylim(-2, 102)
     title = "Fragmented share of idle GPUs" if ratio else "Fragmented GPUs as pods arrive"
     y = "fragmented GPUs (% of idle GPUs)" if ratio else "fragmented GPUs (% of capacity)"
-    return style.finish(ax, title, _ARRIVED, y, note=_note(curves))
+    return style.finish(ax, title, _ARRIVED, style.sentence(y), note=_note(curves))
 
 
 def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
@@ -159,7 +159,7 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
     ax.margins(x=0.08)
     style.legend(ax, "GPU request")
     style.thousands(ax.xaxis)
-    style.finish(ax, "Unschedulable pods by GPU request", "unschedulable pods at 130 % load", "",
+    style.finish(ax, "Unschedulable pods by GPU request", "Unschedulable pods at 130 % load", "",
                  note=f"Mean of {_seeds(runs)}.", grid="x")
     style.names_on_y(ax)
     return ax
@@ -194,7 +194,7 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     style.legend(ax, "policy")
     note = f"Mean of {_seeds(results)} at 100 % load; error bars show one standard deviation."
     title = f"Unallocated GPUs by share of {which}"
-    return style.finish(ax, title, what, _UNALLOCATED, note=note, grid="y")
+    return style.finish(ax, title, style.sentence(what), _UNALLOCATED, note=note, grid="y")
 
 
 def _present(frame: pd.DataFrame) -> list[str]:

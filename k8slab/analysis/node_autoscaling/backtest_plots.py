@@ -41,4 +41,5 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
     note = f"{format_duration(result.until_ns)} simulated, {seeds}. Small points are runs; large points are means."
     (x_name, x_unit), (y_name, y_unit) = LABELS[x], LABELS[y]
     title = f"Trade-off between {y_name} and {x_name}"
-    return style.finish(ax, title, f"{x_name} ({x_unit})", f"{y_name} ({y_unit})", note=note)
+    x_label, y_label = style.sentence(f"{x_name} ({x_unit})"), style.sentence(f"{y_name} ({y_unit})")
+    return style.finish(ax, title, x_label, y_label, note=note)

@@ -44,7 +44,7 @@ def node_groups(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_ylim(0, max(1.0, below.max() * 1.08))
     style.whole_ticks(ax.yaxis)
     note = f"{note_of(run)} Lighter areas are provisioning nodes."
-    return style.finish(ax, "Node group sizes", f"simulated time ({scale})", "nodes", note=note)
+    return style.finish(ax, "Node group sizes", f"Simulated time ({scale})", "Nodes", note=note)
 
 
 def _stacked(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray[Any], npt.NDArray[Any]]]:
@@ -74,4 +74,4 @@ def cost(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_ylim(0)
     whole = run.metrics["cost"][0]
     note = f"{note_of(run)} Total cost: {whole:,.2f}."
-    return style.finish(ax, "Node cost", f"simulated time ({scale})", "cost (currency units per hour)", note=note)
+    return style.finish(ax, "Node cost", f"Simulated time ({scale})", "Cost (currency units per hour)", note=note)

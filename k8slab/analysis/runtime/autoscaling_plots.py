@@ -44,13 +44,13 @@ def autoscaling(run: Run, autoscaler: str | None = None) -> Figure:
     divisor = run.until_ns / time_of(np.array([0]), np.array([run.until_ns]))[0][-1]
     _replicas(axes[0, 0], own[own["metric"] == metrics[0]], taken, divisor, run.until_ns)
     note = f"{note_of(run)} {counted(len(taken), 'scaling event')}."
-    style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "replicas", note=note)
+    style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "Replicas", note=note)
     for ax, metric in zip(axes[1:, 0], metrics, strict=True):
         _metric(ax, own[own["metric"] == metric], divisor)
         unit = own.loc[own["metric"] == metric, "unit"].iloc[0]
         label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
-        style.finish(ax, "", "", label)
-    axes[-1, 0].set_xlabel(f"simulated time ({scale})", fontsize=10, color=style.INK)
+        style.finish(ax, "", "", style.sentence(label))
+    axes[-1, 0].set_xlabel(f"Simulated time ({scale})", fontsize=10, color=style.INK)
     return figure
 
 

@@ -55,7 +55,7 @@ def failures(run: Run, ax: Axes | None = None) -> Axes:
     style.whole_ticks(ax.yaxis)
     evicted, restarts = (run.metrics[name][0] for name in ("pods_evicted", "restarts"))
     done = f"{note_of(run)} {counted(int(evicted), 'pod')} evicted, {counted(int(restarts), 'container restart')}."
-    return style.finish(ax, "Node failures", f"simulated time ({scale})", "nodes", note=done)
+    return style.finish(ax, "Node failures", f"Simulated time ({scale})", "Nodes", note=done)
 
 
 def detectors(run: Run, ax: Axes | None = None) -> Axes:
@@ -80,7 +80,7 @@ def detectors(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_xlim(0, 1.05 * longest)
     outages = int(scores["outages"].iloc[0])
     note = f"{note_of(run)} {counted(outages, 'node outage')}."
-    return style.finish(ax, "Failure detection delay", "time since outage start (s)", "outages detected (%)", note=note)
+    return style.finish(ax, "Failure detection delay", "Time since outage start (s)", "Outages detected (%)", note=note)
 
 
 def _gone_while_lost(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArray[np.float64]:

@@ -34,7 +34,7 @@ _LABELS: Final = {
     "commit_latency_p99": "p99 commit latency",
     "leader_losses": "store leader losses",
     "leaderless": "time without a store leader",
-    "events_told": "general events",
+    "events_told": "events such as FailedScheduling",
     "scaling_told": "pod autoscaler events",
     "node_scaling_told": "node autoscaler events",
     "disruptions_told": "Karpenter disruption events",

@@ -154,7 +154,10 @@ def _note(run: Run, against: Counterfactual | None) -> str:
     )
     if against is not None and against.exact:
         of_pairs = f" Seeds {seeds} all gave the same result, so the differences are exact."
-    return "Means of pod counts, node counts and utilization are time-weighted." + (of_pairs if pairs > 1 else "")
+    note = "Means of pod counts, node counts and utilization are time-weighted."
+    if against is not None:
+        note += " The plots show the first policy. Differences are the second minus the first (pp: percentage points)."
+    return note + (of_pairs if pairs > 1 else "")
 
 
 def _differs(row: Any, unit: str) -> str:

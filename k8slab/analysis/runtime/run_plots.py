@@ -29,7 +29,7 @@ def timeline(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.thousands(ax.yaxis)
-    return style.finish(ax, "Running and pending pods", f"simulated time ({scale})", "pods", note=note_of(run))
+    return style.finish(ax, "Running and pending pods", f"Simulated time ({scale})", "Pods", note=note_of(run))
 
 
 def utilization(run: Run, ax: Axes | None = None) -> Axes:
@@ -46,7 +46,7 @@ def utilization(run: Run, ax: Axes | None = None) -> Axes:
     style.legend(ax)
     ax.set_ylim(0, max(102.0, ax.get_ylim()[1]))
     ax.margins(x=0.0)
-    return style.finish(ax, "Cluster utilization", f"simulated time ({scale})", "utilization (% of allocatable)",
+    return style.finish(ax, "Cluster utilization", f"Simulated time ({scale})", "Utilization (% of allocatable)",
                         note=note_of(run))
 
 
@@ -70,8 +70,8 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
                 color=style.FAINT)
         ax.set(xticks=[], yticks=[])
     none = 100.0 * (1 - len(longer) / len(waited))
-    note = f"{note_of(run)} {none:.1f} % of {len(waited):,} pods did not wait."
-    return style.finish(ax, "Pod wait time distribution", "wait time t (s)", "pods that waited ≥ t (%)", note=note)
+    note = f"{note_of(run)} {100 - none:.1f} % of {len(waited):,} pods had to wait."
+    return style.finish(ax, "Pod wait time distribution", "Wait time t (s)", "Pods that waited ≥ t (%)", note=note)
 
 
 class RunPlots:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 _LOWER_IS_BETTER: Final = ("nodes_used", "workload_nodes", "imbalance_percent", "stranded_")
 _ALLOCATED: Final = "_allocated_percent"
-_ARRIVED: Final = "arrived demand (% of allocatable)"
+_ARRIVED: Final = "Arrived demand (% of allocatable)"
 _PANELS: Final = 4  # per row
 _METRICS: Final = {
     "placed": "pods placed",
@@ -83,7 +83,7 @@ def allocation_curve(
     label = style.resource_name(name)
     title = style.sentence(f"{label} allocated as pods arrive")
     y = f"{label} allocated (% of allocatable)"
-    return style.finish(ax, title, _ARRIVED, y, note=note)
+    return style.finish(ax, title, _ARRIVED, style.sentence(y), note=note)
 
 
 def allocation_panels(comparison: Comparison, ax: Axes) -> None:
@@ -112,7 +112,8 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
     for place in panels.flat[len(order) :]:
         place.set_axis_off()
     figure.supxlabel(_ARRIVED, fontsize=10, color=style.INK)
-    style.show_literally(figure.supylabel(f"{name} allocated (% of allocatable)", fontsize=10, color=style.INK))
+    y = style.sentence(f"{name} allocated (% of allocatable)")
+    style.show_literally(figure.supylabel(y, fontsize=10, color=style.INK))
 
 
 def _draw_diagonal(ax: Axes, arrived: pd.Index, initial: float) -> list[Any]:
@@ -135,7 +136,7 @@ def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
     state = "unscheduled" if comparison.departures is None else "unscheduled or departed"
     label = f"{state} {style.resource_name(comparison.dominant)} demand"
     note = "Mean over the seeds; lower is better."
-    style.finish(ax, style.sentence(label), _ARRIVED, f"{label} (% of allocatable)", note=note)
+    style.finish(ax, style.sentence(label), _ARRIVED, style.sentence(f"{label} (% of allocatable)"), note=note)
 
 
 def policy_comparison(
@@ -181,7 +182,8 @@ def policy_comparison(
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
     note = f"{method}; {_better(metric)} is better."
-    style.finish(ax, f"Policies by {metric_name(metric, unit=False)}", metric_name(metric), "", note=note, grid="x")
+    title = f"Policies by {metric_name(metric, unit=False)}"
+    style.finish(ax, title, style.sentence(metric_name(metric)), "", note=note, grid="x")
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
     return ax
@@ -226,7 +228,7 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
     top = np.nanmax([found["high"].max(), found["mean"].max(), 0.1])
     ax.set(ylim=(len(policies) - 0.4, -0.6), xlim=(-0.02 * top, 1.04 * top))
     style.legend(ax, "resource")
-    x = "stranded capacity (% of allocatable)"
+    x = "Stranded capacity (% of allocatable)"
     note = "Mean over the seeds with 95 % confidence interval; lower is better."
     style.finish(ax, "Stranded capacity", x, "", note=note, grid="both")
     style.names_on_y(ax)

@@ -66,7 +66,7 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     room = 0.28 if len(nodes) == 2 else 0.12
     ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + room * (high - low)))
     style.legend(ax)
-    style.finish(ax, f"Node scores for {explanation.pod}", "weighted score (points)", "",
+    style.finish(ax, f"Node scores for {explanation.pod}", "Weighted score (points)", "",
                  note=_outcome(explanation, totals, len(plugins)), grid="x")
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
@@ -122,7 +122,7 @@ def _refusals(explanation: Explanation, ax: Axes | None) -> Axes:
     ax.set_ylim(len(reasons) - 0.4, -0.6)
     ax.margins(x=0.1)
     found = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
-    style.finish(ax, f"{explanation.pod} {found}", f"rejected nodes (of {len(explanation.frame):,})", "",
+    style.finish(ax, f"{explanation.pod} {found}", f"Rejected nodes (of {len(explanation.frame):,})", "",
                  note="A node can be rejected for several reasons.", grid="x")
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)

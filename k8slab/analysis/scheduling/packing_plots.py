@@ -105,7 +105,8 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
     which = f"{count:,} nodes" if count == len(place) else f"{len(place):,} of {count:,} nodes"
     note = f"Whole cluster: {bars.percent[0]:.1f} % allocated, {bars.percent[1]:.1f} % stranded."
     title = style.sentence(f"{style.resource_name(resource)} allocation per node")
-    return style.finish(ax, title, f"{which}, fullest first", style.amount_label(resource), note=note, grid="y")
+    y = style.sentence(style.amount_label(resource))
+    return style.finish(ax, title, f"{which}, fullest first", y, note=note, grid="y")
 
 
 def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
@@ -152,7 +153,7 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     each = -(-len(frame) // columns)
     columns_are = f" Each column averages up to {each:,} nodes." if each > 1 else ""
     note = f"Cluster totals are on the right.{columns_are}"
-    style.finish(ax, "Node utilization", "nodes, fullest first", "", note=note, grid="none")
+    style.finish(ax, "Node utilization", "Nodes, fullest first", "", note=note, grid="none")
     ax.spines[["left", "bottom"]].set_visible(False)
     style.whole_ticks(ax.xaxis)
     ax.tick_params(axis="y", length=0)

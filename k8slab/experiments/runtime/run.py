@@ -367,7 +367,7 @@ class Run:
         if not value["pending_max"] > 0 and not value["pods_never_placed"]:
             waited = "Every pod was scheduled on arrival"
         unscheduled = int(value["pods_never_placed"])
-        never = f"; the run ended with {counted(unscheduled, 'pod')} never scheduled" if unscheduled else ""
+        never = f" {counted(unscheduled, 'pod')} {'was' if unscheduled == 1 else 'were'} never scheduled."
         usage = "No node was ready."
         if np.isfinite(value["cpu_requested_mean"]):
             requested, used = (shown(value[f"cpu_{name}_mean"], "percent") for name in ("requested", "used"))
@@ -376,7 +376,7 @@ class Run:
         return (
             f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{cut}; "
             f"{running} {'was' if running == '1' else 'were'} running on average. "
-            f"{waited}{never}. {usage}{self._refused()}"
+            f"{waited}.{never if unscheduled else ''} {usage}{self._refused()}"
         )
 
     def _refused(self) -> str:
