@@ -15,7 +15,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds, digest
 from benchmarks.objects import HARD, HOSTNAME, SOFT, ZONE, deployments, nothing, spread
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 
 NODES, PODS = 5_000, 20_000
 # How many of the pods the slower ones place.
@@ -64,7 +64,7 @@ def test_a_search_costs_what_it_looks_at() -> None:
     """The percentage of 10,000 nodes that is looked at against the CPU time of a pod, in one run."""
     cluster = k8slab.Cluster.synthetic(nodes=10_000, zones=3, seed=0)
     workload = k8slab.Workload.synthetic(pods=4_000, classes=100, seed=0, cluster=cluster)
-    inputs, each = columns(cluster, workload), {}
+    inputs, each = build_columns(cluster, workload), {}
     for percentage in (5, 10, 20, 40, 80):
         policy = k8slab.policy("kube-default").sampled(percentage)
         policy.place(*inputs, path="scan")

@@ -16,7 +16,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import digest, peak_bytes
 from benchmarks.prototype import prototype
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.results import Decisions
 
 
@@ -148,7 +148,7 @@ def test_memory_a_pod_and_a_node(ties: Any) -> None:
 
 def placing(cluster: k8slab.Cluster, workload: k8slab.Workload, ties: Any) -> Callable[[], Decisions]:
     """Decides on all pods, by the engine, on columns that are made already."""
-    nodes, pods = columns(cluster, workload)
+    nodes, pods = build_columns(cluster, workload)
     policy = k8slab.policy("kube-default")
 
     def place() -> Decisions:

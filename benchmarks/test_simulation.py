@@ -29,7 +29,7 @@ from k8slab.simulation.health.faults import (
 from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
 from k8slab.simulation.runtime.engine import new_world
-from k8slab.simulation.workloads.arrival_controller import Arrivals
+from k8slab.simulation.workloads.arrival_controller import ArrivalController
 
 NODES, AT_A_TIME = 5_000, 28_000
 ASKED = 3_000  # pods of the other model: each takes it a scan
@@ -54,7 +54,7 @@ class ScannedPods:
 
     def __init__(self, simulation: Simulation, until_ns: int, most: int) -> None:
         world = new_world(simulation.cluster, simulation.parts, simulation.policy, simulation.seed, until_ns)
-        arrivals = next(one for one in world.calendar.controllers if isinstance(one, Arrivals))
+        arrivals = next(one for one in world.calendar.controllers if isinstance(one, ArrivalController))
         at, rows = arrivals.ahead(until_ns)
         self.at, self.lasting = at[:most].tolist(), world.kubelets.lifetime(rows[:most]).tolist()
         self._requests = world.state.pod_request[rows[:most]].astype(np.float64)[:, :, None]

@@ -47,13 +47,13 @@ class K8slabError(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle without calling `__init__`, whose signature differs between subclasses."""
-        return _again, (type(self), self.args, self.__dict__)
+        return _unpickle_error, (type(self), self.args, self.__dict__)
 
 
-def _again(kind: type[K8slabError], args: tuple[Any, ...], told: dict[str, Any]) -> K8slabError:
+def _unpickle_error(kind: type[K8slabError], args: tuple[Any, ...], state: dict[str, Any]) -> K8slabError:
     error = kind.__new__(kind)
     error.args = args
-    error.__dict__.update(told)
+    error.__dict__.update(state)
     return error
 
 
@@ -87,8 +87,8 @@ class UnknownName(InputError):
     def __init__(self, kind: str, name: object, known: Iterable[str], hint: str = "") -> None:
         options = sorted(known)
         folded = {option.casefold(): option for option in options}
-        near = difflib.get_close_matches(str(name).casefold(), folded, n=1, cutoff=0.5)
-        guess = f"; did you mean {folded[near[0]]!r}?" if near else "."
+        matches = difflib.get_close_matches(str(name).casefold(), folded, n=1, cutoff=0.5)
+        guess = f"; did you mean {folded[matches[0]]!r}?" if matches else "."
         # A long list would bury the message.
         listing = f" Known: {', '.join(options)}." if 0 < len(options) <= 30 else ""
         super().__init__(f"unknown {kind} {str(name)!r}{guess}{listing}{' ' + hint if hint else ''}")

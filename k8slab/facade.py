@@ -19,7 +19,7 @@ from k8slab.application.disruption.budgets import Budget
 from k8slab.application.health.monitor import HealthMonitor
 from k8slab.application.health.self_healer import EVENTS_KEPT, SelfHealer
 from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
-from k8slab.application.raft.commands import INTENT, Intents
+from k8slab.application.raft.commands import COMMAND_KEY, CommandLog
 from k8slab.application.raft.consensus_manager import (
     ELECTION_TICKS,
     ELECTION_TIMEOUT_S,
@@ -30,7 +30,7 @@ from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.runtime.ledger import lock_of, state_of, update
 from k8slab.application.scheduling.pod_scheduler import LEAST_USED, PodScheduler
-from k8slab.domain.disruption.budgets import budget_said
+from k8slab.domain.disruption.budgets import parse_budget_spec
 from k8slab.domain.instants import SECOND_NS, from_ns
 from k8slab.domain.models import (
     AutoScalingConfig,
@@ -65,7 +65,7 @@ from k8slab.state import ClusterState
 if TYPE_CHECKING:
     from k8slab.application.admission.controller import NamespaceRules
     from k8slab.application.admission.namespaces import Namespace
-    from k8slab.application.admission.repository import AdmittedPods
+    from k8slab.application.admission.repository import AdmittingPodRepository
     from k8slab.application.runtime.live_cluster import LiveCluster
     from k8slab.domain.admission.quota import ResourceQuota
     from k8slab.domain.health.detectors import FailureDetector
@@ -200,27 +200,27 @@ class KubernetesOrchestrator:
         self.clock: ClockPort = clock if clock is not None else WallClock()
         in_background = background if background is not None else clock is None
         peers = sorted(peer for peer in peers if peer != node_id)
-        self._intents = Intents(self.clock) if peers else None
+        self._intents = CommandLog(self.clock) if peers else None
         self.pods, self.nodes = _repositories(pods, nodes, self.clock, self._intents)
-        rules = _rules(namespaces, priority_classes or {})
-        door = self._door = _door(self.pods, self.clock) if rules else None
-        self.pods = self.pods if door is None else door
+        rules = _namespace_rules(namespaces, priority_classes or {})
+        admitted_pods = self._admitted_pods = _with_admission(self.pods, self.clock) if rules else None
+        self.pods = self.pods if admitted_pods is None else admitted_pods
         self.health: HealthSourcePort = (
             health if health is not None else ReportedHealth(OWN_NODES, None if self._intents is None else self.clock)
         )
         self.scheduler = PodScheduler(self.pods, self.nodes, policy=policy)
-        self._stamps: TimePort = self.clock if self._intents is None else self._intents
-        self.autoscaler = AutoScaler(self.pods, self.nodes, clock=self._stamps)
-        self.healer = SelfHealer(self.pods, self.nodes, clock=self._stamps, budgets=budgets)
+        self._event_clock: TimePort = self.clock if self._intents is None else self._intents
+        self.autoscaler = AutoScaler(self.pods, self.nodes, clock=self._event_clock)
+        self.healer = SelfHealer(self.pods, self.nodes, clock=self._event_clock, budgets=budgets)
         self.monitor = HealthMonitor(
             self.pods,
             self.nodes,
-            on_pod_failure=self._decided("heal_failed_pod", self.healer.heal_failed_pod),
-            on_node_failure=self._decided("evacuate_node", self.healer.evacuate_node),
+            on_pod_failure=self._replicated("heal_failed_pod", self.healer.heal_failed_pod),
+            on_node_failure=self._replicated("evacuate_node", self.healer.evacuate_node),
             health=self.health,
             clock=self.clock,
         )
-        self.consensus = _member(node_id, peers, network, store, self.clock, self._intents, snapshot_every)
+        self.consensus = _consensus_manager(node_id, peers, network, store, self.clock, self._intents, snapshot_every)
         shared = state_of(self.nodes)
         self._state = shared if shared is not None and shared is state_of(self.pods) else None
         self._control = ControlLoop(
@@ -242,12 +242,12 @@ class KubernetesOrchestrator:
             raise InputError("compact=True requires pod and node repositories that share one ClusterState")
         self.metrics = ReportedMetrics(self._state, self.clock) if self._state is not None else None
         self._loop = BackgroundLoop(self._run_due, INTERVAL_S, "k8slab-control")
-        if door is not None:
-            door.admission = self._controllers.admitting(rules, priority_classes or {}, door.limits_of)
+        if admitted_pods is not None:
+            admitted_pods.admission = self._controllers.enable_admission(rules, priority_classes or {}, admitted_pods.limits_of)
         if self.scheduler.policy.post_filter is not None and self._state is not None:
-            self.scheduler.preemption = self._controllers.preempting(self.scheduler.policy)
+            self.scheduler.preemption = self._controllers.enable_preemption(self.scheduler.policy)
         if self._intents is None:
-            self._add_own_nodes()
+            self._add_default_nodes()
             self.consensus.start_consensus_protocol()
         else:
             self._join(self._intents, network, in_background)
@@ -285,12 +285,12 @@ class KubernetesOrchestrator:
         """
         with self._acting():
             self._compact_if_due()
-            if self._door is None:
+            if self._admitted_pods is None:
                 return self.scheduler.schedule_pod(pod)
-            entering = self._door.filled(pod)
-            placed = self.scheduler.schedule_pod(entering)
-            if entering is not pod and (placed or self.pods.get_pod(pod.pod_id) is not None):
-                update(pod, entering)
+            defaulted = self._admitted_pods.admit(pod)
+            placed = self.scheduler.schedule_pod(defaulted)
+            if defaulted is not pod and (placed or self.pods.get_pod(pod.pod_id) is not None):
+                update(pod, defaulted)
             return placed
 
     def get_pod_status(self, pod_id: str) -> Pod | None:
@@ -340,7 +340,7 @@ class KubernetesOrchestrator:
         InputError
             If `min_replicas` is above `max_replicas`.
         """
-        self._decided("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
+        self._replicated("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
 
     def check_autoscaling(self) -> None:
         """Apply the threshold rule once to each configured deployment, then place pending pods."""
@@ -508,7 +508,7 @@ class KubernetesOrchestrator:
         """
         if (min_available is None) == (max_unavailable is None):
             raise InputError(f"budget {name!r}: expected exactly one of min_available and max_unavailable")
-        budget = Budget(name, budget_said(min_available, max_unavailable), workload=deployment)
+        budget = Budget(name, parse_budget_spec(min_available, max_unavailable), workload=deployment)
         self._controllers.protect(budget)
 
     def heal_as_kubernetes(
@@ -546,22 +546,22 @@ class KubernetesOrchestrator:
         from k8slab.domain.health.detectors import LeaseMonitor
 
         chosen = detector if detector is not None else LeaseMonitor()
-        self._decided("heal_as_kubernetes", self._heal)(chosen, dict(probes or {}), move_after)
+        self._replicated("heal_as_kubernetes", self._enable_healing)(chosen, dict(probes or {}), move_after)
         self._loop.wake()
 
-    def _heal(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
+    def _enable_healing(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
         live, state = self._controllers, self._state
         assert state is not None, "controllers without a state"
-        heartbeats = ReportedHeartbeats(state, self.nodes, self.health, detector, self._stamps.now())
+        heartbeats = ReportedHeartbeats(state, self.nodes, self.health, detector, self._event_clock.now())
         period_ns = round(INTERVAL_S * SECOND_NS)
-        live.watch(self.pods, self.health, heartbeats, type(detector).__name__, probes, move_after, period_ns)
+        live.enable_health_controllers(self.pods, self.health, heartbeats, type(detector).__name__, probes, move_after, period_ns)
         self._heartbeats, self._healing = heartbeats, (detector, probes, move_after)
 
-    def _heal_like(self, healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None) -> None:
+    def _restore_healing(self, healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None) -> None:
         if healing is not None and self._healing is None:
-            self._heal(*healing)
+            self._enable_healing(*healing)
 
     def quotas(self, namespace: str) -> tuple[ResourceQuota, ...]:
         """Return the resource quotas of a namespace.
@@ -583,11 +583,11 @@ class KubernetesOrchestrator:
         UnknownName
             If the namespace has no rules.
         """
-        if self._door is None or self._door.admission is None:
+        if self._admitted_pods is None or self._admitted_pods.admission is None:
             raise InputError("no quotas: this orchestrator was created without namespaces")
         self._catch_up()
-        with self._door.state.lock:
-            return self._door.admission.quotas(namespace)
+        with self._admitted_pods.state.lock:
+            return self._admitted_pods.admission.quotas(namespace)
 
     def report_ill(self, pod_id: str) -> None:
         """Make a pod fail all its probes until it restarts or `report_well` is called.
@@ -645,7 +645,7 @@ class KubernetesOrchestrator:
             If the table does not exist.
         """
         self._catch_up()
-        return self._controllers.rows.of(table)
+        return self._controllers.rows.recent(table)
 
     def evict(self, pod_id: str, reason: str = "eviction") -> bool:
         """Evict a pod with a 30 s grace period.
@@ -740,7 +740,7 @@ class KubernetesOrchestrator:
                 from k8slab.application.runtime.live_cluster import LiveCluster
 
                 self._live = LiveCluster(
-                    self._state, self.metrics, self._control, self._stamps, draining, self._intents
+                    self._state, self.metrics, self._control, self._event_clock, draining, self._intents
                 )
                 if self._compactor is not None:
                     self._compactor.register(self._live)
@@ -770,8 +770,8 @@ class KubernetesOrchestrator:
         InputError
             If there are peers and the entry has the key "intent", which is reserved for replicated commands.
         """
-        if self._intents is not None and INTENT in entry:
-            raise InputError(f"the entry key {INTENT!r} is reserved for replicated commands; use another key")
+        if self._intents is not None and COMMAND_KEY in entry:
+            raise InputError(f"the entry key {COMMAND_KEY!r} is reserved for replicated commands; use another key")
         return self.consensus.append_log_entry(entry)
 
     # -- replication -------------------------------------------------------------
@@ -781,13 +781,13 @@ class KubernetesOrchestrator:
         """Whether this member is currently the Raft leader."""
         return self.consensus.standing[0] is ConsensusRole.LEADER
 
-    def _join(self, intents: Intents, network: NetworkPort | None, in_background: bool) -> None:
+    def _join(self, intents: CommandLog, network: NetworkPort | None, in_background: bool) -> None:
         """Join a Raft cluster, whose log then determines the state."""
         self.healer.join(intents)
         self.autoscaler.join(intents)
         assert self._controllers is not None
-        intents.register("heal_as_kubernetes", self._heal)
-        intents.keep("healing", lambda: deepcopy(self._healing), self._heal_like)
+        intents.register("heal_as_kubernetes", self._enable_healing)
+        intents.keep("healing", lambda: deepcopy(self._healing), self._restore_healing)
         assert self._state is not None
         assert network is not None
         # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
@@ -798,19 +798,19 @@ class KubernetesOrchestrator:
 
     def _take_over(self) -> None:
         """Resume after becoming the leader. Only the previous leader's committed decisions are known."""
-        self._add_own_nodes()
+        self._add_default_nodes()
         self._controllers.take_over()
         self.autoscaler.hold()
         if self._heartbeats is not None:
-            self._heartbeats.begin_anew()
+            self._heartbeats.reset()
         for node in self.nodes.list_nodes():
             if node.state is NodeState.NOT_READY:
                 # The previous leader may have detected the failure without evacuating the node.
-                self._decided("evacuate_node", self.healer.evacuate_node)(node)
+                self._replicated("evacuate_node", self.healer.evacuate_node)(node)
 
-    def _decided(self, verb: str, act: Callable[..., None]) -> Callable[..., None]:
+    def _replicated(self, command: str, act: Callable[..., None]) -> Callable[..., None]:
         """Return `act`, or with peers, a function that replicates the named command to all members."""
-        return act if self._intents is None else partial(self._intents.decide, verb)
+        return act if self._intents is None else partial(self._intents.decide, command)
 
     def _acting(self) -> AbstractContextManager[None]:
         return self._intents.acting() if self._intents is not None else nullcontext()
@@ -891,7 +891,7 @@ class KubernetesOrchestrator:
     ) -> None:
         self.close()
 
-    def _add_own_nodes(self) -> None:
+    def _add_default_nodes(self) -> None:
         if self.nodes.list_nodes():
             return
         now = from_ns(self.clock.now())
@@ -901,7 +901,7 @@ class KubernetesOrchestrator:
 
 
 def _repositories(
-    pods: PodRepositoryPort | None, nodes: NodeRepositoryPort | None, clock: ClockPort, intents: Intents | None
+    pods: PodRepositoryPort | None, nodes: NodeRepositoryPort | None, clock: ClockPort, intents: CommandLog | None
 ) -> tuple[PodRepositoryPort, NodeRepositoryPort]:
     """Return the given repositories, or defaults that share one state. With peers, both are replicated."""
     if intents is None:
@@ -917,7 +917,7 @@ def _repositories(
     return ReplicatedPods(replicated, intents), ReplicatedNodes(replicated, intents)
 
 
-def _rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int]) -> list[NamespaceRules]:
+def _namespace_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int]) -> list[NamespaceRules]:
     if not namespaces and not priority_classes:
         return []
     from k8slab.application.admission.namespaces import all_rules
@@ -925,22 +925,22 @@ def _rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int])
     return all_rules(namespaces, priority_classes)
 
 
-def _door(pods: PodRepositoryPort, clock: ClockPort) -> AdmittedPods:
+def _with_admission(pods: PodRepositoryPort, clock: ClockPort) -> AdmittingPodRepository:
     state = state_of(pods)
     if state is None:
         raise InputError("namespaces require pods stored in a state: pass InMemoryPodRepository(state), or omit pods")
-    from k8slab.application.admission.repository import AdmittedPods
+    from k8slab.application.admission.repository import AdmittingPodRepository
 
-    return AdmittedPods(pods, state, clock)
+    return AdmittingPodRepository(pods, state, clock)
 
 
-def _member(
+def _consensus_manager(
     node_id: str,
     peers: Sequence[str],
     network: NetworkPort | None,
     store: LogStorePort | None,
     clock: ClockPort,
-    intents: Intents | None,
+    intents: CommandLog | None,
     snapshot_every: int,
 ) -> ConsensusManager:
     if intents is None:
@@ -974,5 +974,5 @@ def get_kubernetes_orchestrator() -> KubernetesOrchestrator:
 
 
 def _percent(used: list[float], capacity: list[float]) -> float:
-    whole = fsum(capacity)
-    return 100 * fsum(used) / whole if whole > 0 else 0.0
+    total = fsum(capacity)
+    return 100 * fsum(used) / total if total > 0 else 0.0

@@ -25,14 +25,14 @@ _DECIMAL: Final = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T"
 _BINARY: Final = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
 _NANO: Final = 10**9
 _MILLI_RESOURCES: Final = ("cpu", "gpu")  # must agree with domain.resources.unit_of; a test checks this
-_SPAN_UNITS: Final = {
+_DURATION_UNITS: Final = {
     "ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9,
     "m": 60 * 10**9, "h": 3600 * 10**9, "d": 86_400 * 10**9, "w": 604_800 * 10**9,
 }  # fmt: skip
-_SPAN_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h|d|w)")
-_SPAN: Final = re.compile(r"([+-]?)((?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h|d|w))+)")
-_SPAN_WANTED: Final = 'expected a number of seconds, or a string such as "15s", "5m", "1h30m" or "7d"'
-_WANTED: Final = 'expected a Kubernetes quantity such as 2, "0.5", "500m", "1.5Gi" or "1e3"'
+_DURATION_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h|d|w)")
+_DURATION: Final = re.compile(r"([+-]?)((?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h|d|w))+)")
+_DURATION_EXPECTED: Final = 'expected a number of seconds, or a string such as "15s", "5m", "1h30m" or "7d"'
+_QUANTITY_EXPECTED: Final = 'expected a Kubernetes quantity such as 2, "0.5", "500m", "1.5Gi" or "1e3"'
 
 
 def parse_quantity(quantity: Quantity, where: str = "") -> Fraction:
@@ -52,9 +52,9 @@ def parse_quantity(quantity: Quantity, where: str = "") -> Fraction:
     k8slab.errors.QuantityError: pod 'web', cpu: '1.5Gib' is not a quantity; expected a Kubernetes quantity such as \
 2, "0.5", "500m", "1.5Gi" or "1e3"
     """
-    value = _value(quantity)
+    value = _exact_value(quantity)
     if value is None:
-        raise QuantityError(f"{where + ': ' if where else ''}{quantity!r} is not a quantity; {_WANTED}")
+        raise QuantityError(f"{where + ': ' if where else ''}{quantity!r} is not a quantity; {_QUANTITY_EXPECTED}")
     if abs(value) >= 2**63:
         raise QuantityError(f"{where + ': ' if where else ''}{quantity!r} is beyond int64 (2^63 - 1)")
     return value
@@ -127,15 +127,15 @@ def duration_ns(quantity: str | int | float, where: str = "", *, least_ns: int =
         ...
     k8slab.errors.QuantityError: scenario.toml, until: '-5m' is negative; expected 0s or more
     """
-    place = f"{where}: " if where else ""
-    value = _span(quantity)
+    prefix = f"{where}: " if where else ""
+    value = _parse_duration(quantity)
     if value is None:
-        raise QuantityError(f"{place}{quantity!r} is not a duration; {_SPAN_WANTED}")
+        raise QuantityError(f"{prefix}{quantity!r} is not a duration; {_DURATION_EXPECTED}")
     if value < least_ns:
-        what = "is negative" if value < 0 else "is too short"
-        raise QuantityError(f"{place}{quantity!r} {what}; expected {format_duration(least_ns)} or more")
+        problem = "is negative" if value < 0 else "is too short"
+        raise QuantityError(f"{prefix}{quantity!r} {problem}; expected {format_duration(least_ns)} or more")
     if value >= 2**63 - 1:
-        raise QuantityError(f"{place}{quantity!r} is beyond int64 nanoseconds, which is 292 years")
+        raise QuantityError(f"{prefix}{quantity!r} is beyond int64 nanoseconds, which is 292 years")
     return value
 
 
@@ -149,13 +149,13 @@ def format_duration(span_ns: int) -> str:
     sign = "-" if span_ns < 0 else ""
     if seconds < 60:
         unit, scale = next(((u, s) for u, s in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)) if seconds * s >= 1), ("ns", 1e9))
-        return f"{sign}{_short(seconds * scale)}{unit}" if seconds else "0s"
-    left = round(seconds)
+        return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
+    remaining = round(seconds)
     parts: list[tuple[int, str]] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
-        if left >= size or parts:
-            parts.append((left // size, unit))
-            left %= size
+        if remaining >= size or parts:
+            parts.append((remaining // size, unit))
+            remaining %= size
         if len(parts) == 2:
             break
     return sign + " ".join(f"{count}{unit}" for count, unit in parts if count)
@@ -169,7 +169,7 @@ def format_cpu(milli: int) -> str:
     """
     if abs(milli) < 1000:
         return f"{int(milli)}m" if milli else "0"
-    return f"{_short(milli / 1000)} core{'' if milli == 1000 else 's'}"
+    return f"{_format_number(milli / 1000)} core{'' if milli == 1000 else 's'}"
 
 
 def format_bytes(amount_bytes: int) -> str:
@@ -183,7 +183,7 @@ def format_bytes(amount_bytes: int) -> str:
         if abs(size) < 1024:
             break
         size, unit = size / 1024, larger
-    return f"{_short(size)} {unit}" if amount_bytes else "0"
+    return f"{_format_number(size)} {unit}" if amount_bytes else "0"
 
 
 def format_amount(resource: str, value: int) -> str:
@@ -195,7 +195,7 @@ def format_amount(resource: str, value: int) -> str:
     if resource == "cpu":
         return format_cpu(value)
     if resource in _MILLI_RESOURCES:
-        return _short(value / 1000)
+        return _format_number(value / 1000)
     if resource in ("memory", "ephemeral-storage") or resource.startswith("hugepages-"):
         return format_bytes(value)
     return f"{int(value):,}"
@@ -220,7 +220,7 @@ def joined(words: Iterable[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def _value(quantity: Quantity) -> Fraction | None:
+def _exact_value(quantity: Quantity) -> Fraction | None:
     """Return the exact value, or None if the input is not a quantity."""
     if isinstance(quantity, str):
         return _parse(quantity)
@@ -248,7 +248,7 @@ def _parse(text: str) -> Fraction | None:
     return _to_nano(-value if sign == "-" else value)
 
 
-def _span(quantity: object) -> int | None:
+def _parse_duration(quantity: object) -> int | None:
     """Return a duration in nanoseconds, or None if the input is not a duration."""
     if isinstance(quantity, bool):
         return None
@@ -256,10 +256,10 @@ def _span(quantity: object) -> int | None:
         return int(quantity) * _NANO
     if isinstance(quantity, float):
         return round(quantity * _NANO) if math.isfinite(quantity) else None
-    match = _SPAN.fullmatch(quantity) if isinstance(quantity, str) else None
+    match = _DURATION.fullmatch(quantity) if isinstance(quantity, str) else None
     if match is None:
         return None
-    total = sum(Fraction(number) * _SPAN_UNITS[unit] for number, unit in _SPAN_PART.findall(match[2]))
+    total = sum(Fraction(number) * _DURATION_UNITS[unit] for number, unit in _DURATION_PART.findall(match[2]))
     return round(-total if match[1] == "-" else total)
 
 
@@ -273,7 +273,7 @@ def _float_to_int(value: float, scale: float, unit: str) -> int:
     return math.ceil(round(value * scale, 6))
 
 
-def _short(number: float) -> str:
+def _format_number(number: float) -> str:
     """Format with at most one decimal from 10 upward, and two below: 480.5, 1.25, 107,018."""
     text = f"{number:,.1f}" if abs(number) >= 10 else f"{number:,.2f}"
     return text.rstrip("0").rstrip(".")

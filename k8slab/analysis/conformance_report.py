@@ -14,14 +14,14 @@ from k8slab.units import counted, joined
 if TYPE_CHECKING:
     from k8slab.experiments.conformance.runner import Conformance, Difference
 
-_MOST_DIFFERENCES: Final = 50
-_LONGEST: Final = 600  # maximum length of a value in the table of differences
+_MAX_DIFFERENCES: Final = 50
+_MAX_VALUE_LENGTH: Final = 600  # maximum length of a value in the table of differences
 
 
 def render(result: Conformance) -> str:
     """Return the report as self-contained HTML. The output is deterministic."""
     manifest = result.manifest()
-    shown = [(case, _short(difference)) for case, difference in result.differences(_MOST_DIFFERENCES)]
+    shown = [(case, _clip_difference(difference)) for case, difference in result.differences(_MAX_DIFFERENCES)]
     kinds = _column_kinds(result)
     return template("conformance.html").render(
         title=_title(result),
@@ -30,9 +30,9 @@ def render(result: Conformance) -> str:
         suite=result.suite,
         categories=_categories(result),
         matrix={"kinds": kinds, "rows": _matrix(result, kinds)},
-        others=_others(result, kinds),
+        others=_other_rows(result, kinds),
         differences=shown,
-        differences_caption=_told(len(shown), len(result.differences())),
+        differences_caption=_differences_caption(len(shown), len(result.differences())),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
@@ -46,13 +46,13 @@ def _title(result: Conformance) -> str:
 def _answer(result: Conformance) -> str:
     if not result.results:
         return "No cases were found, which counts as a failure."
-    everything, same = sum(result.compared.values()), sum(result.equal.values())
+    compared, matching = sum(result.compared.values()), sum(result.equal.values())
     if result.ok:
         parts = [f"{value} {name}" for name, value in _facts(result)]
         return f"All recorded values match{f': {joined(parts)}' if parts else ''}."
-    found = counted(len(result.differences()), "difference")
-    told = f"{result.failed:,} of {len(result.results):,} {result.suite.noun}s fail, with {found}."
-    return f"{told} {same:,} of {everything:,} compared values match." if everything else told
+    differences = counted(len(result.differences()), "difference")
+    summary = f"{result.failed:,} of {len(result.results):,} {result.suite.noun}s fail, with {differences}."
+    return f"{summary} {matching:,} of {compared:,} compared values match." if compared else summary
 
 
 def _facts(result: Conformance) -> list[tuple[str, str]]:
@@ -66,8 +66,8 @@ def _facts(result: Conformance) -> list[tuple[str, str]]:
 
 def _categories(result: Conformance) -> list[dict[str, str]]:
     differences: Counter[str] = Counter()
-    for found in result.results:
-        differences[found.category] += len(found.differences)
+    for case in result.results:
+        differences[case.category] += len(case.differences)
     return [
         {
             "category": category,
@@ -96,7 +96,7 @@ def _matrix(result: Conformance, kinds: list[str]) -> list[dict[str, Any]]:
         {
             "name": name,
             "cells": [_cell(result, (name, kind)) for kind in kinds],
-            "agreement": _share(result, [(name, kind) for kind in kinds]),
+            "agreement": _agreement(result, [(name, kind) for kind in kinds]),
         }
         for name in names
     ]
@@ -110,33 +110,33 @@ def _cell(result: Conformance, key: tuple[str, str]) -> dict[str, Any]:
     return {"text": text, "differs": equal != compared}
 
 
-def _others(result: Conformance, kinds: list[str]) -> list[dict[str, str]]:
+def _other_rows(result: Conformance, kinds: list[str]) -> list[dict[str, str]]:
     return [
         {
             "what": f"{kind}, {name}" if name else kind,
             "compared": f"{count:,}",
             "equal": f"{result.equal.get((name, kind), 0):,}",
-            "agreement": _share(result, [(name, kind)]),
+            "agreement": _agreement(result, [(name, kind)]),
         }
         for (name, kind), count in sorted(result.compared.items(), key=lambda item: item[0][1])
         if kind not in kinds
     ]
 
 
-def _share(result: Conformance, keys: list[tuple[str, str]]) -> str:
+def _agreement(result: Conformance, keys: list[tuple[str, str]]) -> str:
     """Format the agreement in percent, rounded down so that 100 % means that all values match."""
     compared = sum(result.compared.get(key, 0) for key in keys)
     equal = sum(result.equal.get(key, 0) for key in keys)
     return f"{math.floor(10_000 * equal / compared) / 100:g} %"
 
 
-def _short(difference: Difference) -> Difference:
-    return replace(difference, expected=_clipped(difference.expected), got=_clipped(difference.got))
+def _clip_difference(difference: Difference) -> Difference:
+    return replace(difference, expected=_clip(difference.expected), got=_clip(difference.got))
 
 
-def _clipped(text: str) -> str:
-    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]} ..."
+def _clip(text: str) -> str:
+    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]} ..."
 
 
-def _told(shown: int, count: int) -> str:
+def _differences_caption(shown: int, count: int) -> str:
     return f"{counted(count, 'difference')}:" if shown == count else f"The first {shown} of {count:,}:"

@@ -32,12 +32,12 @@ def _source(name: str) -> str:
     return files("k8slab.analysis").joinpath("templates", name).read_text(encoding="utf-8")
 
 
-def picture(draw: Draw, height: float, alt: str, title: str = "") -> dict[str, str]:
+def embed_plot(draw: Draw, height: float, alt: str, title: str = "") -> dict[str, str]:
     """Return the `alt` and `src` of a plot as an inline image. The output is deterministic and needs no pyplot."""
     return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(svg(draw, height, title)).decode()}"}
 
 
-def whole_picture(make: Callable[[], Figure], alt: str) -> dict[str, str]:
+def embed_figure(make: Callable[[], Figure], alt: str) -> dict[str, str]:
     """Return the `alt` and `src` of a plot that creates its own figure, and close the figure."""
     import matplotlib.pyplot as plt
 

@@ -29,7 +29,7 @@ RULE: Final = "#e3e3e3"
 ACCENT, SECOND = COLORS[0], COLORS[1]
 
 # resource -> (divisor from the stored unit, display unit)
-_PEOPLE: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
+_DISPLAY_UNITS: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
 _NAMES: Final = {"cpu": "CPU", "gpu": "GPU"}
 # The labels that matplotlib gives to artists that have none.
 _AUTOMATIC_LABEL: Final = re.compile(r"(_child\d+|_container\d+|_nolegend_)?")
@@ -70,8 +70,8 @@ def for_people(resource: str) -> tuple[float, str]:
     >>> for_people("cpu"), for_people("memory"), for_people("nvidia.com/gpu")
     ((1000.0, 'cores'), (1073741824.0, 'GiB'), (1.0, 'count'))
     """
-    if resource in _PEOPLE:
-        return _PEOPLE[resource]
+    if resource in _DISPLAY_UNITS:
+        return _DISPLAY_UNITS[resource]
     return (2.0**30, "GiB") if unit_of(resource) == "bytes" else (1.0, "count")
 
 
@@ -187,7 +187,7 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     """
     if handles is None:
         artists: list[Any] = [child for child in ax.get_children() if not isinstance(child, Axis)]
-        handles = [one for one in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(one.get_label() or "")]
+        handles = [artist for artist in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")]
     # The labels are set afterwards, because matplotlib omits those that start with an underscore.
     box = ax.legend(handles, [" "] * len(handles), title=title,
                     loc="upper left", bbox_to_anchor=(1.01, 1.0), borderaxespad=0.0,

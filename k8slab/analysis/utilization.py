@@ -54,7 +54,7 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
     if by == "node":
         return _node_frame(cluster, node_usage(placement))
     if key in cluster.labels or by == "zone":
-        owner = cluster.labels.get(key, _nothing(len(cluster)))
+        owner = cluster.labels.get(key, _missing_codes(len(cluster)))
         return _node_group_frame("zone" if by == "zone" else f"label:{by}", owner, cluster, node_usage(placement))
     pods, bound = workload, cluster.bound
     if by != "namespace" and by not in pods.labels and (bound is None or by not in bound.labels):
@@ -99,8 +99,8 @@ def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUA
         raise InputError(f"quantiles: expected percentages from 0 to 100, got {list(quantiles)}")
     columns = {"quantile_percent": at}
     for resource, values in zip(cluster.schema.names, percent, strict=True):
-        columns[percent_column(resource, "utilization")] = found = np.empty(len(at))
-        kernels.quantiles(values, at, found)
+        columns[percent_column(resource, "utilization")] = result = np.empty(len(at))
+        kernels.quantiles(values, at, result)
     return pd.DataFrame(columns)
 
 
@@ -152,9 +152,9 @@ def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> p
     """
     cluster, workload = in_one_schema(placement)
     schema = cluster.schema
-    asked = workload.requests.sum(axis=0) if demand is None else _vector(schema, demand)
+    proportions = workload.requests.sum(axis=0) if demand is None else _vector(schema, demand)
     requested = node_usage(placement)
-    amount = stranded_amounts(requested, cluster.allocatable, asked)
+    amount = stranded_amounts(requested, cluster.allocatable, proportions)
     percent = _percent(amount, cluster.allocatable)
     free = np.maximum(cluster.allocatable - requested, 0)
     columns: dict[str, Any] = {"node": cluster.names.to_array()}
@@ -230,9 +230,9 @@ def utilization_over_time(
         used = means[:, :, r].T.ravel()
         columns[resource_column(resource, "requested")] = used
         if allocatable is not None:
-            has = np.tile(allocatable[r], windows)
-            columns[resource_column(resource, "allocatable")] = has
-            columns[percent_column(resource, "utilization")] = 100.0 * used / np.where(has > 0, has, np.nan)
+            capacity = np.tile(allocatable[r], windows)
+            columns[resource_column(resource, "allocatable")] = capacity
+            columns[percent_column(resource, "utilization")] = 100.0 * used / np.where(capacity > 0, capacity, np.nan)
     return pd.DataFrame(columns)
 
 
@@ -246,7 +246,7 @@ def _node_frame(cluster: Cluster, requested: Ints) -> pd.DataFrame:
     kernels.dominant_and_spread(percent[counted], dominant, spread)
     return pd.DataFrame({
         "node": cluster.names.to_array(),
-        "zone": _texts(cluster.labels.get(ZONE, _nothing(len(cluster)))),
+        "zone": _texts(cluster.labels.get(ZONE, _missing_codes(len(cluster)))),
         **_usage_columns(cluster.schema, requested, cluster.allocatable),
         "dominant_percent": dominant,
         "spread_percent": spread,
@@ -263,7 +263,7 @@ def _node_group_frame(column: str, owner: Codes[str], cluster: Cluster, requeste
         "nodes": np.bincount(groups.codes, minlength=len(groups.values)),
         **_usage_columns(cluster.schema, *sums),
     })
-    return _tidy(frame, column, frame["nodes"] > 0)
+    return _sorted_rows(frame, column, frame["nodes"] > 0)
 
 
 def _pod_group_frame(column: str, by: str, placement: Placement) -> pd.DataFrame:
@@ -279,7 +279,7 @@ def _pod_group_frame(column: str, by: str, placement: Placement) -> pd.DataFrame
         columns[percent_column(resource, "of_cluster")] = share[r]
     frame = pd.DataFrame(columns)
     named = np.arange(len(frame)) < len(owner.values)
-    return _tidy(frame, column, named | (sums > 0).any(axis=0))
+    return _sorted_rows(frame, column, named | (sums > 0).any(axis=0))
 
 
 def _usage_columns(schema: ResourceSchema, requested: Ints, allocatable: Ints) -> dict[str, Any]:
@@ -292,7 +292,7 @@ def _usage_columns(schema: ResourceSchema, requested: Ints, allocatable: Ints) -
     return columns
 
 
-def _tidy(frame: pd.DataFrame, column: str, keep: Any) -> pd.DataFrame:
+def _sorted_rows(frame: pd.DataFrame, column: str, keep: Any) -> pd.DataFrame:
     """Keep the selected rows and sort them by name, with the missing name last."""
     kept: pd.DataFrame = frame[keep]
     return kept.sort_values(column, na_position="last", kind="stable", ignore_index=True)
@@ -318,7 +318,7 @@ def all_pods(
     if cluster.bound is not None:
         requests = np.concatenate([requests, cluster.bound.requests])
         rows = np.concatenate([rows, placement.bound_rows_at_end])
-        owner = _joined(owner, _owner(cluster.bound, by))
+        owner = _concat_codes(owner, _owner(cluster.bound, by))
     return requests, rows.astype(np.int32), owner
 
 
@@ -326,13 +326,13 @@ def _sums(
     cluster: Cluster, requests: Ints, node_row: npt.NDArray[np.int32], owner: Codes[str]
 ) -> tuple[Ints, Ints, Ints]:
     """Sum the requests by node, zone and owner, as int64[R, N], int64[R, Z] and int64[R, K]."""
-    zone = cluster.labels.get(ZONE, _nothing(len(cluster)))
+    zone = cluster.labels.get(ZONE, _missing_codes(len(cluster)))
     counts = (len(cluster), len(zone.values), len(owner.values))
-    node, of_zone, of_owner = (np.empty((len(cluster.schema), count), dtype=np.int64) for count in counts)
+    node, by_zone, by_owner = (np.empty((len(cluster.schema), count), dtype=np.int64) for count in counts)
     kernels.usage(
-        to_read(requests), to_read(node_row), to_read(owner.codes), to_read(zone.codes), node, of_zone, of_owner
+        to_read(requests), to_read(node_row), to_read(owner.codes), to_read(zone.codes), node, by_zone, by_owner
     )
-    return node, of_zone, of_owner
+    return node, by_zone, by_owner
 
 
 def _percent(requested: Ints, allocatable: Ints) -> Floats:
@@ -352,14 +352,14 @@ def _vector(schema: ResourceSchema, amounts: Mapping[str, int]) -> Ints:
 
 
 def _owner(workload: Workload, by: str) -> Codes[str]:
-    return workload.namespaces if by == "namespace" else workload.labels.get(by, _nothing(len(workload)))
+    return workload.namespaces if by == "namespace" else workload.labels.get(by, _missing_codes(len(workload)))
 
 
-def _nothing(count: int) -> Codes[str]:
+def _missing_codes(count: int) -> Codes[str]:
     return Codes(np.full(count, -1, dtype=np.int32), ())
 
 
-def _joined(first: Codes[str], second: Codes[str]) -> Codes[str]:
+def _concat_codes(first: Codes[str], second: Codes[str]) -> Codes[str]:
     """Concatenate two categorical columns, merging their values."""
     code = {value: number for number, value in enumerate(dict.fromkeys((*first.values, *second.values)))}
     parts = [

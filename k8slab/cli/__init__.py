@@ -31,18 +31,18 @@ def main() -> None:
     """Run the command. The exit status is 0 for success, 1 for failed checks, and 2 for an error."""
     try:
         errors_in_one_line(app.__call__)()  # also covers --help and --version
-    except SystemExit as leaving:
+    except SystemExit as exit_request:
         if any(thread.name.startswith("k8slab-compare") for thread in threading.enumerate()):
             # A compilation in another thread cannot be canceled, and Python would wait for it. The results are already
             # on disk.
             sys.stdout.flush()
             sys.stderr.flush()
-            os._exit(int(leaving.code or 0))
+            os._exit(int(exit_request.code or 0))
         raise
 
 
-def _version(wanted: bool) -> None:
-    if wanted:
+def _version(requested: bool) -> None:
+    if requested:
         from k8slab.experiments.manifest import versions
 
         print(" ".join(f"{name} {version}" for name, version in versions().items()))

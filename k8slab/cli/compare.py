@@ -10,7 +10,7 @@ import typer
 
 from k8slab import limits
 from k8slab.cli.comparison_output import print_json, print_summary
-from k8slab.cli.console import drawing_report, say
+from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
 from k8slab.cli.placement_options import GpuModelChoice, GpuModelOption, NodeOrder, NodeOrderOption, Order, OrderOption
 from k8slab.cli.policies import complete_policy
@@ -21,7 +21,7 @@ from k8slab.cli.results import (
     result_folder,
     saved_on_interrupt,
 )
-from k8slab.cli.schedule import fits_nowhere
+from k8slab.cli.schedule import fail_unschedulable
 from k8slab.errors import K8slabError
 from k8slab.files.output import OutputFolder
 
@@ -118,7 +118,7 @@ def compare_command(
             if error.partial is not None:
                 error.partial.write_tables(output)
                 output.commit()
-                say(f"{runs.count} finished runs are saved in {out}{os.sep}")
+                print_message(f"{runs.count} finished runs are saved in {out}{os.sep}")
             raise
         files = _write(result, output, recipe, workers)
     if as_json:
@@ -126,7 +126,7 @@ def compare_command(
     else:
         print_summary(result, files[REPORT])
     if not result.frame["placed"].any():
-        fits_nowhere(result.placement(result.ranked()[0], result.seeds[0]))
+        fail_unschedulable(result.placement(result.ranked()[0], result.seeds[0]))
 
 
 def _write(result: Comparison, output: OutputFolder, recipe: str, workers: int | None) -> dict[str, Path]:
@@ -136,6 +136,6 @@ def _write(result: Comparison, output: OutputFolder, recipe: str, workers: int |
         from k8slab.analysis.scheduling.report import render
 
         result.node_order_sensitivity(workers=workers)  # cached for the report
-        with drawing_report():
+        with report_spinner():
             paths.append(output.write_text(REPORT, render(result, recipe)))
     return {path.name: path for path in paths}

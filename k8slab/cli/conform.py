@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from k8slab.cli.console import drawing_report, plain, say
+from k8slab.cli.console import plain, print_message, report_spinner
 from k8slab.errors import InputError
 from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
@@ -90,7 +90,7 @@ def conform_command(
     with _actual_lines(actual, chosen.verdicts) as on_case:
         result = runner.conform(chosen, files, on_case=on_case)
     if report is not None:
-        with drawing_report():
+        with report_spinner():
             result.to_html(report)
     _show_conformance(result, show)
     if not result.ok:
@@ -137,6 +137,6 @@ def _show_conformance(result: Conformance, show: int) -> None:
     print(plain("\n".join(result.lines())))
     sys.stdout.flush()  # keeps the order of stdout and stderr
     if not result.results:
-        say("no cases were found, which counts as a failure")
+        print_message("no cases were found, which counts as a failure")
     elif differences and not show:
-        say(f"{len(differences):,} differences; --show 10 prints the first ten")
+        print_message(f"{len(differences):,} differences; --show 10 prints the first ten")

@@ -19,17 +19,17 @@ def plain(text: object) -> Text:
     return Text(_CONTROL.sub(lambda match: f"\\x{ord(match[0]):02x}", str(text)))
 
 
-def say(message: str, label: str = "", style: str = "bold") -> None:
+def print_message(message: str, label: str = "", style: str = "bold") -> None:
     """Print a message on stderr, after an optional label such as "error: "."""
     Console(stderr=True).print(Text.assemble((label, style), plain(message)), soft_wrap=True)
 
 
 def warn(message: Warning | str, *_: object, **__: object) -> None:
     """Print a warning without its source location. Has the signature of `warnings.showwarning`."""
-    say(str(message), "warning: ")
+    print_message(str(message), "warning: ")
 
 
-def drawing_report() -> Status:
+def report_spinner() -> Status:
     """Show a spinner on stderr for the duration of a `with` block."""
     return Console(stderr=True).status("rendering the report ...", spinner="line")  # ASCII suits every encoding
 

@@ -14,7 +14,7 @@ from typing import Any, ParamSpec, TextIO
 
 import typer
 
-from k8slab.cli.console import say, warn
+from k8slab.cli.console import print_message, warn
 from k8slab.errors import K8slabError, OutputError
 
 P = ParamSpec("P")
@@ -38,7 +38,7 @@ def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
                 if os.environ.get("K8SLAB_DEBUG"):
                     traceback.print_exc()
                 traceback.clear_frames(error.__traceback__)  # frees memory for the message
-                say(_describe(error), "error: ", "bold red")
+                print_message(_describe(error), "error: ", "bold red")
             raise SystemExit(2) from None
 
     return run

@@ -52,9 +52,9 @@ def soak_command(
 
     result = soak_raft(schedules, seed=seed, workers=workers)
     console = Console()
-    for one in result.broken:
-        console.print(f"seed {one.seed}: [bold]{escape(one.rule)}[/bold]: {escape(one.text)}", highlight=False)
-        for action in one.shortest:
+    for violation in result.broken:
+        console.print(f"seed {violation.seed}: [bold]{escape(violation.rule)}[/bold]: {escape(violation.text)}", highlight=False)
+        for action in violation.shortest:
             console.print(f"  {escape(action)}", highlight=False)
     console.print(escape(str(result)), highlight=False, soft_wrap=True)
     if not result.ok:

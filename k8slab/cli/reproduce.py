@@ -10,7 +10,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from k8slab.cli.console import drawing_report, plain, say, show_answer
+from k8slab.cli.console import plain, print_message, report_spinner, show_answer
 from k8slab.cli.results import (
     REPORT,
     REPRODUCTION_FILES,
@@ -103,21 +103,21 @@ def reproduce_command(
     from k8slab.experiments.fgd.reproduce import reproduce_fgd
 
     if data is None:
-        say("no --data: using the embedded workload, which resembles the published trace but is not identical")
+        print_message("no --data: using the embedded workload, which resembles the published trace but is not identical")
     with result_folder(out, REPRODUCTION_FILES) as output:
         result = reproduce_fgd(
             data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
         )
-        with drawing_report():
+        with report_spinner():
             written = result.write_tables(output)
             result.write_figures(output, "figures/")
             report = output.write_text(REPORT, render(result))
     if not any(path.suffix == ".parquet" for path in written):
-        say(f"skipped results.parquet, which needs pyarrow. To install it, run: {install_hint('parquet')}")
-    _show(result, report)
+        print_message(f"skipped results.parquet, which needs pyarrow. To install it, run: {install_hint('parquet')}")
+    _print_summary(result, report)
 
 
-def _show(result: Reproduction, report: Path) -> None:
+def _print_summary(result: Reproduction, report: Path) -> None:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     policies = result.results["policy"].unique().tolist()
     table.add_column("unallocated GPUs (%)", no_wrap=True)

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from k8slab.cli.console import say
+from k8slab.cli.console import print_message
 from k8slab.errors import OutputError
 from k8slab.files.csv_writer import csv_line
 from k8slab.files.output import AppendLog, OutputFolder
@@ -56,7 +56,7 @@ def saved_on_interrupt(output: OutputFolder, message: str) -> Iterator[None]:
         yield
     except KeyboardInterrupt:
         output.commit()
-        say(message)
+        print_message(message)
         raise
 
 

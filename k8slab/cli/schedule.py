@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
-from k8slab.cli.console import print_file, say
+from k8slab.cli.console import print_file, print_message
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
 from k8slab.cli.placement_options import GpuModelChoice, GpuModelOption, NodeOrder, NodeOrderOption, Order, OrderOption
 from k8slab.cli.policies import complete_policy
@@ -70,15 +70,15 @@ def schedule_command(
         print_file(text)
     else:
         write_text(out, text)
-    say(f"{placement.policy.name} placed {placement.placed:,} of {len(pods):,} pods on {len(nodes):,} nodes")
+    print_message(f"{placement.policy.name} placed {placement.placed:,} of {len(pods):,} pods on {len(nodes):,} nodes")
     if len(pods) and not placement.placed:
-        fits_nowhere(placement)
+        fail_unschedulable(placement)
 
 
-def fits_nowhere(placement: Placement) -> NoReturn:
+def fail_unschedulable(placement: Placement) -> NoReturn:
     """Fail a command that placed no pod, with the most common reason. Its output files are kept."""
-    why = placement.unschedulable(limit=1).iloc[0]
+    group = placement.unschedulable(limit=1).iloc[0]
     raise InputError(
-        f"none of the {len(placement):,} pods could be scheduled. For example, {why['first_pod']}: "
-        f"{why['message']}"
+        f"none of the {len(placement):,} pods could be scheduled. For example, {group['first_pod']}: "
+        f"{group['message']}"
     )

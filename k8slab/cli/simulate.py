@@ -11,7 +11,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from k8slab.cli.console import drawing_report, plain, print_file, say, show_answer
+from k8slab.cli.console import plain, print_file, print_message, report_spinner, show_answer
 from k8slab.cli.results import (
     REPORT,
     result_folder,
@@ -128,25 +128,25 @@ def simulate_command(
     SEEDS.check(seeds, "--seeds")
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
-    changes: dict[str, Any] = {"until": _span(until), "policy": policy, "seed": seed}
+    changes: dict[str, Any] = {"until": _parse_until(until), "policy": policy, "seed": seed}
     second = None if against is None else as_policy(against)
     if second is not None:
         changes["schedulers"] = scheduler_names([second])
     if str(scenario) == "-":
-        told = parse_scenario(read_text("-", what="the scenario"), "stdin", **changes)
+        loaded = parse_scenario(read_text("-", what="the scenario"), "stdin", **changes)
     else:
-        told = load_scenario(scenario, **changes)
+        loaded = load_scenario(scenario, **changes)
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
-    names = simulation_files(suffix, store=told.simulation.store is not None, differences=against is not None)
+    names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)
     with result_folder(out, names) as output:
         try:
-            run = told.simulation.run(told.until)
+            run = loaded.simulation.run(loaded.until)
         except Interrupted as error:
             if error.partial is not None:
                 error.partial.write_tables(output, suffix=suffix)
                 output.commit()
-                say(f"the tables up to the interruption are saved in {out}")
+                print_message(f"the tables up to the interruption are saved in {out}")
             raise
         files = run.write_tables(output, suffix=suffix)
         with saved_on_interrupt(output, f"the tables of the finished run are saved in {out}, without {REPORT}"):
@@ -155,15 +155,15 @@ def simulate_command(
             other = run.counterfactual(policy=second, seeds=seeds) if against is not None else None
             if other is not None:
                 files["differences"] = output.write_text("differences.csv", csv_text(other.frame))
-            with drawing_report():
+            with report_spinner():
                 files["report"] = output.write_text(REPORT, render(run, other))
     if as_json:
         print(json.dumps(_as_json(run, other, files), indent=2))
     else:
-        _show(run, other, files["report"])
+        _print_summary(run, other, files["report"])
 
 
-def _span(text: str | None) -> str | float | None:
+def _parse_until(text: str | None) -> str | float | None:
     """Convert a bare number to seconds, and leave other text, such as "7d", unchanged."""
     try:
         return None if text is None else float(text)
@@ -175,7 +175,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
     def number(value: float) -> float | None:
         return value if math.isfinite(value) else None
 
-    found: dict[str, Any] = {
+    document: dict[str, Any] = {
         "answer": run.answer(),
         "summary": {name: {"value": number(value), "unit": unit} for name, (value, unit) in run.metrics.items()},
         "files": {name: str(path) for name, path in files.items()},
@@ -183,14 +183,14 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
     }
     if other is not None:
         rows = other.frame.to_dict("records")
-        found["differences"] = [
+        document["differences"] = [
             {key: number(value) if isinstance(value, float) else value for key, value in row.items()} for row in rows
         ]
-    return found
+    return document
 
 
-def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
-    from k8slab.analysis.runtime.metric_text import named, shown
+def _print_summary(run: Run, other: Counterfactual | None, report: Path) -> None:
+    from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
     table.add_column("metric", no_wrap=True)
@@ -202,7 +202,7 @@ def _show(run: Run, other: Counterfactual | None, report: Path) -> None:
         rows = [*other.frame[["metric", "unit", "base", "other"]].itertuples(index=False, name=None)]
     for name, unit, *values in rows:
         if not name.endswith("_told"):
-            table.add_row(plain(named(name)), *(shown(value, unit) for value in values))
+            table.add_row(plain(metric_label(name)), *(format_metric(value, unit) for value in values))
     console = Console()
     console.print(table)
     if other is not None and len(other.pairs) > 1:

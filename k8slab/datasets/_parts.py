@@ -28,7 +28,7 @@ def read_only(array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
     return out
 
 
-def sealed(array: npt.NDArray[S]) -> npt.NDArray[S]:
+def freeze(array: npt.NDArray[S]) -> npt.NDArray[S]:
     """Make a newly created array read-only in place, which avoids the copy in `read_only`."""
     array.flags.writeable = False
     return array
@@ -38,14 +38,14 @@ def read_only_codes(column: Codes[T]) -> Codes[T]:
     return Codes(read_only(column.codes, np.int32), column.values)
 
 
-def widened(amounts: npt.NDArray[np.int64], ours: ResourceSchema, wider: ResourceSchema) -> npt.NDArray[np.int64]:
+def widen(amounts: npt.NDArray[np.int64], schema: ResourceSchema, wider: ResourceSchema) -> npt.NDArray[np.int64]:
     """Expand int64[R, N] amounts to a wider schema, with 0 for the new resources."""
     out = np.zeros((len(wider), amounts.shape[1]), dtype=np.int64)
-    out[ours.rows_in(wider)] = amounts
-    return sealed(out)
+    out[schema.rows_in(wider)] = amounts
+    return freeze(out)
 
 
-def told_apart(names: Names) -> Names:
+def make_unique(names: Names) -> Names:
     """Make names unique by adding the next unused number to repeats: "pod-3", "pod-3/2", ..."""
     if names.repeated() is None:
         return names
@@ -54,12 +54,12 @@ def told_apart(names: Names) -> Names:
     distinct = []
     for name in names:
         last[name] += 1
-        called = name
-        while last[name] > 1 and called in taken:
-            called = f"{name}/{last[name]}"
-            last[name] += called in taken
-        taken.add(called)
-        distinct.append(called)
+        candidate = name
+        while last[name] > 1 and candidate in taken:
+            candidate = f"{name}/{last[name]}"
+            last[name] += candidate in taken
+        taken.add(candidate)
+        distinct.append(candidate)
     return Names(distinct)
 
 
@@ -95,12 +95,12 @@ def array_bytes(array: npt.NDArray[Any]) -> Iterable[bytes]:
     yield np.ascontiguousarray(array, dtype=array.dtype.newbyteorder("<")).tobytes()
 
 
-def as_texts(column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
+def format_values(column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
     """Format the values of a column as strings. An empty string becomes a missing value."""
     index: dict[str, int] = {}
     texts = [text(value) for value in column.values]
     number = [index.setdefault(written, len(index)) if written else -1 for written in texts]
-    return Codes(sealed(np.array([*number, -1], dtype=np.int32)[column.codes]), tuple(index))
+    return Codes(freeze(np.array([*number, -1], dtype=np.int32)[column.codes]), tuple(index))
 
 
 def codes_bytes(column: Codes[str]) -> Iterable[bytes]:

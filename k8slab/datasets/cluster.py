@@ -21,7 +21,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NOT_STARTED, Codes, Names, Taints
-from k8slab.domain.devices import INDEX_LABEL, MOST_DEVICES, asked_units
+from k8slab.domain.devices import INDEX_LABEL, MAX_DEVICES, device_requests
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
@@ -192,12 +192,12 @@ class Cluster:
         >>> Cluster.of(["a", "b"], [[4000, 8000], [2**34, 2**35], [110, 110]])
         Cluster(2 nodes, 12 cores, 48 GiB)
         """
-        known = names if isinstance(names, Names) else Names(names)
-        count = len(known)
+        node_names = names if isinstance(names, Names) else Names(names)
+        count = len(node_names)
         shape = (len(schema or ResourceSchema()), count)
         return cls(
             schema=schema or ResourceSchema(),
-            names=known,
+            names=node_names,
             allocatable=np.asarray(allocatable, dtype=np.int64).reshape(shape),
             states=np.zeros(count, dtype=np.int8) if states is None else np.asarray(states, dtype=np.int8),
             taints=taints if taints is not None else Codes.constant((), count),
@@ -366,10 +366,10 @@ class Cluster:
         return len(self.names)
 
     def __repr__(self) -> str:
-        has = _parts.shape_text(self.schema, self.totals())
+        amounts = _parts.shape_text(self.schema, self.totals())
         zones = f" in {counted(len(self.zones), 'zone')}" if self.zones else ""
         pods = f", {counted(len(self.bound), 'bound pod')}" if self.bound is not None else ""
-        return f"Cluster({counted(len(self), 'node')}{zones}, {has}{pods})"
+        return f"Cluster({counted(len(self), 'node')}{zones}, {amounts}{pods})"
 
     def _repr_html_(self) -> str:
         rows = [("zones", ", ".join(self.zones[:8]) + (", ..." if len(self.zones) > 8 else "") or "none")]
@@ -410,11 +410,11 @@ class Cluster:
         int64[R, N]
             The requests of the bound pods, plus usage that is not attributed to a pod.
         """
-        taken = self.foreign.copy()
+        used = self.foreign.copy()
         if self.bound is not None:
             for r in range(len(self.schema)):
-                np.add.at(taken[r], self.bound_node, self.bound.requests[:, r])
-        return taken
+                np.add.at(used[r], self.bound_node, self.bound.requests[:, r])
+        return used
 
     def with_arrays(self, **arrays: npt.ArrayLike) -> Cluster:
         """Attach custom per-node values, which plugins can read by name.
@@ -492,8 +492,8 @@ class Cluster:
         return replace(
             self,
             schema=wider,
-            allocatable=_parts.widened(self.allocatable, self.schema, wider),
-            foreign=_parts.widened(self.foreign, self.schema, wider),
+            allocatable=_parts.widen(self.allocatable, self.schema, wider),
+            foreign=_parts.widen(self.foreign, self.schema, wider),
             bound=None if self.bound is None else self.bound.with_schema(wider),
             nominated=None if self.nominated is None else self.nominated.with_schema(wider),
         )
@@ -520,49 +520,49 @@ class Cluster:
         """
         from k8slab.state.cluster_state import ClusterState
 
-        here = self.with_schema(schema or self.schema)
-        state = ClusterState(here.schema, clock=clock)
+        cluster = self.with_schema(schema or self.schema)
+        state = ClusterState(cluster.schema, clock=clock)
         node_rows = state.add_nodes(
-            here.names,
-            here.allocatable,
-            states=here.states,
-            taints=here.taints,
-            labels=here.labels,
-            foreign=here.foreign,
-            images=here.images,
+            cluster.names,
+            cluster.allocatable,
+            states=cluster.states,
+            taints=cluster.taints,
+            labels=cluster.labels,
+            foreign=cluster.foreign,
+            images=cluster.images,
         )
-        state.set_objects(here.objects)
-        if here.bound is not None and len(here.bound):
-            running = here.bound if clock is None else _begun_before(here.bound, clock.now())
-            bound, nodes = running.add_to(state), node_rows[here.bound_node]
-            said, devices = here._said_devices(here.bound, state.node_devices.capacity)
+        state.set_objects(cluster.objects)
+        if cluster.bound is not None and len(cluster.bound):
+            running = cluster.bound if clock is None else _shift_start_times(cluster.bound, clock.now())
+            bound, nodes = running.add_to(state), node_rows[cluster.bound_node]
+            labeled, devices = cluster._labeled_devices(cluster.bound, state.node_devices.capacity)
             # force: an observed cluster may be overcommitted, after a resize or by static pods
-            state.bind(bound[said], nodes[said], devices=devices, force=True)
-            state.bind(bound[~said], nodes[~said], force=True)
-        if here.nominated is not None and len(here.nominated):
-            state.nominate(here.nominated.add_to(state), node_rows[here.nominated_node])
+            state.bind(bound[labeled], nodes[labeled], devices=devices, force=True)
+            state.bind(bound[~labeled], nodes[~labeled], force=True)
+        if cluster.nominated is not None and len(cluster.nominated):
+            state.nominate(cluster.nominated.add_to(state), node_rows[cluster.nominated_node])
         return state
 
-    def _said_devices(self, pods: Workload, capacity: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
+    def _labeled_devices(self, pods: Workload, capacity: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
         """Return which bound pods have a gpu-index label, bool[B], and their units per device, int64[n, D].
 
         `capacity` is int64[N, D]. Raises InputError if a label names a device that the node does not have.
         """
         index = pods.labels.get(INDEX_LABEL) or Codes.none(len(pods))
-        wants = asked_units(pods.schema.names, pods.requests)
-        said = (index.codes >= 0) & (wants > 0)
-        devices = np.zeros((int(said.sum()), capacity.shape[1]), dtype=np.int64)
-        for held, row in zip(devices, np.flatnonzero(said).tolist(), strict=True):
+        requests = device_requests(pods.schema.names, pods.requests)
+        labeled = (index.codes >= 0) & (requests > 0)
+        devices = np.zeros((int(labeled.sum()), capacity.shape[1]), dtype=np.int64)
+        for allocation, row in zip(devices, np.flatnonzero(labeled).tolist(), strict=True):
             node, text = int(self.bound_node[row]), str(index[row])
-            numbers = [int(part) if part.isdecimal() else MOST_DEVICES for part in text.split("-")]
-            there = int((capacity[node] > 0).sum())
-            if max(numbers) >= there:
+            numbers = [int(part) if part.isdecimal() else MAX_DEVICES for part in text.split("-")]
+            device_count = int((capacity[node] > 0).sum())
+            if max(numbers) >= device_count:
                 raise InputError(
                     f"pod {pods.names[row]!r}: label {INDEX_LABEL!r} is {text!r}; expected device indices from 0, "
-                    f"separated by '-'. The device count of node {self.names[node]!r} is {there:,}"
+                    f"separated by '-'. The device count of node {self.names[node]!r} is {device_count:,}"
                 )
-            held[numbers] = int(wants[row]) // len(numbers)
-        return said, devices
+            allocation[numbers] = int(requests[row]) // len(numbers)
+        return labeled, devices
 
     def to_frame(self) -> pd.DataFrame:
         """Return the nodes as a table that `from_frame` accepts.
@@ -608,12 +608,12 @@ class Cluster:
                 "names": ["\x00".join(self.names).encode()],
                 "allocatable": _parts.array_bytes(self.allocatable),
                 "states": _parts.array_bytes(self.states),
-                "taints": _parts.codes_bytes(_parts.as_texts(self.taints, taints_text)),
+                "taints": _parts.codes_bytes(_parts.format_values(self.taints, taints_text)),
                 "labels": _parts.labels_bytes(self.labels),
                 "foreign": _parts.array_bytes(self.foreign),
                 "bound": [] if self.bound is None else [self.bound.content_hash().encode()],
                 "bound_node": _parts.array_bytes(self.bound_node),
-                **self._rare_parts(),
+                **self._optional_parts(),
                 "arrays": (
                     chunk
                     for name in sorted(self.arrays)
@@ -622,10 +622,10 @@ class Cluster:
             }
         )
 
-    def _rare_parts(self) -> dict[str, Iterable[bytes]]:
+    def _optional_parts(self) -> dict[str, Iterable[bytes]]:
         """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
-        images = _parts.as_texts(self.images, lambda images: repr(images) if images else "")
+        images = _parts.format_values(self.images, lambda images: repr(images) if images else "")
         if (images.codes >= 0).any():
             parts["images"] = _parts.codes_bytes(images)
         if self.nominated is not None:
@@ -635,12 +635,12 @@ class Cluster:
         return parts
 
 
-def _begun_before(pods: Workload, now_ns: int) -> Workload:
+def _shift_start_times(pods: Workload, now_ns: int) -> Workload:
     """Shift the start times of running pods, if necessary, so that all are before `now_ns`."""
-    told = pods.started_ns != NOT_STARTED
-    early_ns = int(pods.started_ns[told].max()) + 1 - now_ns if told.any() else 0
+    started = pods.started_ns != NOT_STARTED
+    shift_ns = int(pods.started_ns[started].max()) + 1 - now_ns if started.any() else 0
     # Shift all pods equally, because preemption prefers the victims that started last.
-    return pods if early_ns <= 0 else replace(pods, started_ns=np.where(told, pods.started_ns - early_ns, NOT_STARTED))
+    return pods if shift_ns <= 0 else replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))
 
 
 def _user_array(name: str, values: npt.ArrayLike, nodes: int) -> npt.NDArray[Any]:

@@ -85,7 +85,7 @@ def read_inputs(
         inputs = _Inputs(cluster, workload)
         nodes, pods = inputs.resolve((schedulers,) if isinstance(schedulers, str) else schedulers, place_again=True)
     if pods is None:
-        pipeline.refuse_without_pods(inputs.dump, "pods to place", "Give pods or controllers as the workload.")
+        pipeline.raise_no_pods(inputs.dump, "pods to place", "Give pods or controllers as the workload.")
     emit_warnings(inputs.dump.report.notices())
     return nodes, pods
 
@@ -98,7 +98,7 @@ def read_pending(
     inputs = _Inputs(cluster, workload)
     nodes, pods = inputs.resolve(schedulers, place_again=False)
     if workload and pods is None and not nodes.bound:
-        pipeline.refuse_without_pods(inputs.dump, "pending pods")
+        pipeline.raise_no_pods(inputs.dump, "pending pods")
     emit_warnings(inputs.dump.report.notices())
     return nodes, pods
 
@@ -106,9 +106,9 @@ def read_pending(
 def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     """Read the pending pods of tables and manifests, without a cluster."""
     sources = list(map(classify, split_sources(source)))
-    manifests = [one for is_table, one in sources if not is_table]
+    manifests = [item for is_table, item in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, scheduler=schedulers)] if manifests else []
-    return join_workloads(parts + [Workload.load(one) for is_table, one in sources if is_table])
+    return join_workloads(parts + [Workload.load(item) for is_table, item in sources if is_table])
 
 
 def classify(source: Any) -> tuple[bool, Any]:
@@ -141,8 +141,8 @@ class _Inputs:
         node_tables = [cluster] if isinstance(cluster, Cluster) else []
         cluster_sources = {} if isinstance(cluster, Cluster) else _distinct(cluster)
         workload_sources = {} if workload is None else _distinct(workload)
-        for key, given in cluster_sources.items():
-            is_table, source = classify(given)
+        for key, entry in cluster_sources.items():
+            is_table, source = classify(entry)
             if is_table:
                 node_tables.append(Cluster.load(source))
             else:
@@ -151,7 +151,7 @@ class _Inputs:
         if nodes := self.dump.of("Node"):
             node_tables.insert(0, Cluster.of(**vars(node_table(nodes)), source=self.dump.origin))
         if not node_tables:
-            pipeline.refuse_without_nodes(self.dump)
+            pipeline.raise_no_nodes(self.dump)
         self._nodes = join_clusters(node_tables)
         if workload is None and not self.dump.origin:
             raise InputError(f"the cluster ({self._nodes.source}) has no pods; give --workload too")
@@ -190,7 +190,7 @@ class _Inputs:
 
     def _workload_has_pods(self) -> bool:
         """Return whether the workload input describes pods at all. If not, it is probably the wrong file."""
-        return any(one.in_workload for kind in ("Pod", *CONTROLLER_KINDS) for one in self.dump.of(kind))
+        return any(item.in_workload for kind in ("Pod", *CONTROLLER_KINDS) for item in self.dump.of(kind))
 
     def _running_workload(self, pods: list[ApiObject]) -> Workload:
         source = f"{self.dump.origin}: {counted(len(pods), 'running pod')}, placed again"
@@ -222,13 +222,13 @@ def _distinct(source: Source) -> dict[object, Source]:
     if isinstance(source, list | tuple) and not source:
         return {}
     parts = split_sources(source)
-    return {os.path.realpath(one) if isinstance(one, str | os.PathLike) else id(one): one for one in parts}
+    return {os.path.realpath(item) if isinstance(item, str | os.PathLike) else id(item): item for item in parts}
 
 
 def _report_gpu_names(cluster: Cluster, workload: Workload, report: Report) -> None:
     """Report pods that request nvidia.com/gpu from a table's `gpu` column, or the reverse."""
     offered = {name for name, total in zip(cluster.schema.names, cluster.totals(), strict=True) if total}
-    for wanted, other in (("nvidia.com/gpu", "gpu"), ("gpu", "nvidia.com/gpu")):
-        if wanted in workload.schema.names and wanted not in offered and other in offered:
-            pods = int(np.count_nonzero(workload.requests[:, workload.schema.index(wanted)]))
-            report.add("gpu-name", f"nodes have {other}, pods request {wanted}", pods)
+    for requested, other in (("nvidia.com/gpu", "gpu"), ("gpu", "nvidia.com/gpu")):
+        if requested in workload.schema.names and requested not in offered and other in offered:
+            pods = int(np.count_nonzero(workload.requests[:, workload.schema.index(requested)]))
+            report.add("gpu-name", f"nodes have {other}, pods request {requested}", pods)

@@ -85,17 +85,17 @@ def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
     """Merge two sets of objects. For equal names, the second wins."""
     return ApiObjects(
         {**first.namespaces, **second.namespaces},
-        tuple({(one.namespace, one.name): one for one in first.services + second.services}.values()),
-        tuple({(one.namespace, one.owner): one for one in first.controllers + second.controllers}.values()),
-        tuple({(one.namespace, one.name): one for one in first.budgets + second.budgets}.values()),
+        tuple({(item.namespace, item.name): item for item in first.services + second.services}.values()),
+        tuple({(item.namespace, item.owner): item for item in first.controllers + second.controllers}.values()),
+        tuple({(item.namespace, item.name): item for item in first.budgets + second.budgets}.values()),
     )
 
 
-def _join_names(parts: Sequence[Cluster | Workload], what: str) -> Names:
+def _join_names(parts: Sequence[Cluster | Workload], noun: str) -> Names:
     names = Names(chain.from_iterable(part.names for part in parts))
     if (name := names.repeated()) is not None:
         sources = " and ".join(part.source for part in parts if part.names.row(name) >= 0)
-        raise InputError(f"{what} {name!r} is in more than one input: {sources}. Give each {what} its own name.")
+        raise InputError(f"{noun} {name!r} is in more than one input: {sources}. Give each {noun} its own name.")
     return names
 
 

@@ -21,7 +21,7 @@ def to_json(value: object) -> str:
     >>> to_json(PodSpec(ports=(HostPort(80),)))
     '{"ports":[{"port":80}]}'
     """
-    return json.dumps(_plain(value), separators=(",", ":"), ensure_ascii=False)
+    return json.dumps(_encode(value), separators=(",", ":"), ensure_ascii=False)
 
 
 def from_json(kind: Any, text: str) -> Any:
@@ -36,53 +36,53 @@ def from_json(kind: Any, text: str) -> Any:
 
 def from_parsed_json(kind: Any, document: Any) -> Any:
     """Convert a parsed JSON document as `from_json` does."""
-    return _value(kind, document)
+    return _decode(kind, document)
 
 
-def _plain(value: object) -> Any:
+def _encode(value: object) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
-        own = [(field, getattr(value, field.name)) for field in _fields(type(value))]
-        return {field.name: _plain(part) for field, part in own if part != _default(field)}
+        values = [(field, getattr(value, field.name)) for field in _fields(type(value))]
+        return {field.name: _encode(part) for field, part in values if part != _default(field)}
     if isinstance(value, Mapping):
-        return {key: _plain(item) for key, item in value.items()}
-    return [_plain(item) for item in value] if isinstance(value, tuple) else value
+        return {key: _encode(item) for key, item in value.items()}
+    return [_encode(item) for item in value] if isinstance(value, tuple) else value
 
 
-def _value(kind: Any, found: Any) -> Any:
+def _decode(kind: Any, data: Any) -> Any:
     """Validate a parsed JSON value against a type annotation, and convert it."""
     origin, parts = get_origin(kind), get_args(kind)
     if origin is UnionType:
-        return _value(next((part for part in parts if type(found) is part), parts[0]), found)
+        return _decode(next((part for part in parts if type(data) is part), parts[0]), data)
     if origin is tuple:
-        return _tuple(parts, found)
+        return _decode_tuple(parts, data)
     if is_dataclass(kind):
-        return _dataclass(kind, found)
+        return _decode_dataclass(kind, data)
     if isinstance(origin, type) and issubclass(origin, Mapping):
-        return {key: _value(parts[1], item) for key, item in _checked(dict, found).items()}
-    return _checked(kind, found)
+        return {key: _decode(parts[1], item) for key, item in _check_type(dict, data).items()}
+    return _check_type(kind, data)
 
 
-def _tuple(parts: tuple[Any, ...], found: Any) -> tuple[Any, ...]:
-    items = _checked(list, found)
+def _decode_tuple(parts: tuple[Any, ...], data: Any) -> tuple[Any, ...]:
+    items = _check_type(list, data)
     kinds = [parts[0]] * len(items) if parts[-1] is Ellipsis else parts
     if len(kinds) != len(items):
         raise ValueError(f"{len(items)} values; expected {len(kinds)}")
-    return tuple(_value(kind, item) for kind, item in zip(kinds, items, strict=True))
+    return tuple(_decode(kind, item) for kind, item in zip(kinds, items, strict=True))
 
 
-def _dataclass(kind: Any, found: Any) -> Any:
-    content, hints = _checked(dict, found), _hints(kind)
+def _decode_dataclass(kind: Any, data: Any) -> Any:
+    content, hints = _check_type(dict, data), _hints(kind)
     unknown = set(content) - {field.name for field in _fields(kind)}
     missing = {field.name for field in _fields(kind) if _default(field) is MISSING} - set(content)
     if unknown or missing:
         raise ValueError(f"{kind.__name__} has unknown fields {sorted(unknown)} and missing fields {sorted(missing)}")
-    return kind(**{name: _value(hints[name], item) for name, item in content.items()})
+    return kind(**{name: _decode(hints[name], item) for name, item in content.items()})
 
 
-def _checked(kind: type[T], found: Any) -> T:
-    if type(found) is not kind:  # rejects a bool in place of an int
-        raise ValueError(f"found a value of type {type(found).__name__}; expected {kind.__name__}")
-    return found
+def _check_type(kind: type[T], data: Any) -> T:
+    if type(data) is not kind:  # rejects a bool in place of an int
+        raise ValueError(f"found a value of type {type(data).__name__}; expected {kind.__name__}")
+    return data
 
 
 @lru_cache

@@ -117,7 +117,7 @@ def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cl
     allocatable = np.stack([cpu, mib * 2**20, np.full(len(names), PODS_PER_NODE), gpus * 1000])
     return Cluster.of(
         names,
-        _parts.sealed(allocatable),
+        _parts.freeze(allocatable),
         ResourceSchema.of([GPU]),
         labels={GPU_MODEL: models},
         source=f"{source}\n{OPENB_CARD}",
@@ -129,7 +129,7 @@ def _workload(names: Names, numbers: Ints, source: str) -> Workload:
     cpu, mib, gpus, milli = numbers.T
     requests = np.stack([cpu, mib * 2**20, np.ones(len(names), dtype=np.int64), gpus * milli], axis=1)
     return Workload.of(
-        names, _parts.sealed(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}"
+        names, _parts.freeze(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}"
     )
 
 

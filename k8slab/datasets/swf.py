@@ -28,8 +28,8 @@ from k8slab.units import Quantity, counted, memory_bytes
 from k8slab.validation import check_integer
 
 FIELDS: Final = 18
-_NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _ASKED_CPUS, _ASKED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
-_PARTS: Final = (2, 3, 4)  # statuses of a partial execution: to be continued, last and completed, last and failed
+_NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _REQUESTED_CPUS, _REQUESTED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
+_PARTIAL_STATUSES: Final = (2, 3, 4)  # statuses of a partial execution: to be continued, last and completed, last and failed
 
 
 def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: Quantity = "1Gi") -> Workload:
@@ -73,13 +73,13 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
     job = np.repeat(np.arange(len(jobs)), pods)
     nth = np.arange(len(job)) - np.repeat(np.cumsum(pods) - pods, pods)
     width = np.minimum(cores, processors[job] - nth * cores)
-    kib = np.where(jobs[:, _ASKED_KIB] > 0, jobs[:, _ASKED_KIB], jobs[:, _USED_KIB])
-    each = np.where(kib > 0, kib * 1024, memory_bytes(memory_per_core, "memory_per_core"))
+    kib = np.where(jobs[:, _REQUESTED_KIB] > 0, jobs[:, _REQUESTED_KIB], jobs[:, _USED_KIB])
+    bytes_per_core = np.where(kib > 0, kib * 1024, memory_bytes(memory_per_core, "memory_per_core"))
     submitted = jobs[:, _SUBMIT] - jobs[:, _SUBMIT].min()
     numbers = jobs[job, _NUMBER].tolist()
     return Workload.of(
         Names([f"job-{number}-{part}" for number, part in zip(numbers, nth.tolist(), strict=True)]),
-        _parts.sealed(np.stack([width * 1000, width * each[job], np.ones_like(width)], axis=1)),
+        _parts.freeze(np.stack([width * 1000, width * bytes_per_core[job], np.ones_like(width)], axis=1)),
         namespaces=Codes.of([f"user-{user}" for user in jobs[job, _USER].tolist()]),
         labels={"job": Codes.of([str(number) for number in numbers])},
         source=f"{file.name}, Standard Workload Format",
@@ -91,12 +91,12 @@ def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: 
 
 def _without_parts(lines: Ints) -> Ints:
     """Keep one line per job. An interrupted job has a summary line and a line per partial execution."""
-    is_part = np.isin(lines[:, _STATUS], _PARTS)
+    is_part = np.isin(lines[:, _STATUS], _PARTIAL_STATUSES)
     return lines[~is_part | ~np.isin(lines[:, _NUMBER], lines[~is_part, _NUMBER])]
 
 
 def _processors(jobs: Ints) -> Ints:
-    return np.where(jobs[:, _USED_CPUS] > 0, jobs[:, _USED_CPUS], jobs[:, _ASKED_CPUS])
+    return np.where(jobs[:, _USED_CPUS] > 0, jobs[:, _USED_CPUS], jobs[:, _REQUESTED_CPUS])
 
 
 def _read(file: Path) -> Ints:

@@ -44,11 +44,11 @@ def synthetic_cluster(nodes: int, zones: int, seed: int) -> dict[str, Any]:
     shape = np.arange(nodes) % len(SHAPES)
     rng = np.random.default_rng([seed, 1])
     rng.shuffle(shape)
-    zone = _parts.sealed((np.arange(nodes) % min(zones, nodes)).astype(np.int32))
+    zone = _parts.freeze((np.arange(nodes) % min(zones, nodes)).astype(np.int32))
     names = tuple(f"zone-{number + 1}" for number in range(min(zones, nodes)))
     return {
         "names": Names(prefix="node-", count=nodes),
-        "allocatable": _parts.sealed(np.ascontiguousarray(np.array(SHAPES, dtype=np.int64).T[:, shape])),
+        "allocatable": _parts.freeze(np.ascontiguousarray(np.array(SHAPES, dtype=np.int64).T[:, shape])),
         "labels": {ZONE: Codes(zone, names)},
         "source": f"Cluster.synthetic({nodes}, zones={zones}, seed={seed})",
     }
@@ -62,15 +62,15 @@ def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | No
     if cluster is not None and not hasattr(cluster, "new_state"):
         raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster, or None")
     rng = np.random.default_rng([seed, 2])
-    room, largest = _room(cluster, pods) if cluster else _default_room(pods)
+    demand, largest = _target_demand(cluster, pods) if cluster else _default_target_demand(pods)
     code = _zipf_classes(pods, classes, rng)
-    requests = _class_requests(np.bincount(code, minlength=classes), room, largest, rng)
+    requests = _class_requests(np.bincount(code, minlength=classes), demand, largest, rng)
     team = rng.integers(NAMESPACES, size=classes).astype(np.int32)
     sized = "" if cluster is None else f", sized for {len(cluster):,} nodes given"
     return {
         "names": Names(prefix="pod-", count=pods),
-        "requests": _parts.sealed(requests[code]),
-        "namespaces": Codes(_parts.sealed(team[code]), tuple(f"team-{n + 1}" for n in range(NAMESPACES))),
+        "requests": _parts.freeze(requests[code]),
+        "namespaces": Codes(_parts.freeze(team[code]), tuple(f"team-{n + 1}" for n in range(NAMESPACES))),
         "source": f"Workload.synthetic({pods}, classes={classes}, seed={seed}){sized}",
     }
 
@@ -85,14 +85,14 @@ def _zipf_classes(pods: int, classes: int, rng: np.random.Generator) -> Ints:
     return code
 
 
-def _class_requests(counts: Ints, room: list[float], largest: list[int], rng: np.random.Generator) -> Ints:
+def _class_requests(counts: Ints, demand: list[float], largest: list[int], rng: np.random.Generator) -> Ints:
     """Return distinct requests int64[C, 3] (cpu, memory, pods) that reach the target with `counts` pods per class."""
     pods, classes = int(counts.sum()), len(counts)
     columns, steps = [], []
     for r, units in enumerate((_CPU_STEPS, _MEMORY_STEPS)):
-        mean = room[r] / pods
+        mean = demand[r] / pods
         size = rng.uniform(*SPAN, size=classes)
-        size = _below(size * (room[r] / float(counts @ size)), mean, largest[r] * LARGEST_SHARE)
+        size = _cap_sizes(size * (demand[r] / float(counts @ size)), mean, largest[r] * LARGEST_SHARE)
         # Rounding changes the sum by at most 2 %, and 8 grid cells per class keep collisions rare.
         step = _step(units, mean * (SPAN[1] - SPAN[0]) / max(36.0, np.sqrt(8.0 * classes)))
         columns.append(np.maximum(np.rint(size / step).astype(np.int64), 1) * step)
@@ -102,48 +102,48 @@ def _class_requests(counts: Ints, room: list[float], largest: list[int], rng: np
     return requests
 
 
-def _below(size: npt.NDArray[np.float64], mean: float, limit: float) -> npt.NDArray[np.float64]:
+def _cap_sizes(size: npt.NDArray[np.float64], mean: float, limit: float) -> npt.NDArray[np.float64]:
     """Bring sizes under a limit by shrinking their spread around the mean, or else by scaling them all down."""
-    most = float(size.max())
-    if most <= limit:
+    maximum = float(size.max())
+    if maximum <= limit:
         return size
-    return mean + (size - mean) * ((limit - mean) / (most - mean)) if mean < limit else size * (limit / most)
+    return mean + (size - mean) * ((limit - mean) / (maximum - mean)) if mean < limit else size * (limit / maximum)
 
 
-def _default_room(pods: int) -> tuple[list[float], list[int]]:
-    """Return `_room` of an empty synthetic cluster with one node per ten pods."""
+def _default_target_demand(pods: int) -> tuple[list[float], list[int]]:
+    """Return `_target_demand` of an empty synthetic cluster with one node per ten pods."""
     allocatable = synthetic_cluster(-(-pods // 10), zones=3, seed=0)["allocatable"][:2]
     totals = zip(map(float, allocatable.sum(axis=1)), (CPU_FILL, MEMORY_FILL), strict=True)
     return [total - (1.0 - fill) * total for total, fill in totals], allocatable.max(axis=1).tolist()
 
 
-def _room(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:
+def _target_demand(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:
     """Return the total cpu and memory to request, and the largest free amounts, over ready nodes without hard taints.
     """
-    open_to_all = (cluster.states == 0) & np.array(
+    eligible = (cluster.states == 0) & np.array(
         [taints is None or all(t.effect == "PreferNoSchedule" for t in taints) for taints in cluster.taints.to_array()]
     )
-    allocatable = cluster.allocatable[:, open_to_all]
-    free = np.maximum(allocatable - cluster.requested()[:, open_to_all], 0)
+    allocatable = cluster.allocatable[:, eligible]
+    free = np.maximum(allocatable - cluster.requested()[:, eligible], 0)
     if not allocatable.size:
         raise InputError(f"cannot size a workload for {cluster!r}: no node is ready, uncordoned and untainted")
     slots = int(free[cluster.schema.index(PODS)].sum())
     if slots < pods:
         raise InputError(f"{pods:,} pods do not fit {cluster!r}: its nodes allow {slots:,} more pods")
-    room, largest = [], []
+    demand, largest = [], []
     for resource, fill in ((CPU, CPU_FILL), (MEMORY, MEMORY_FILL)):
         r = cluster.schema.index(resource)
         total = float(allocatable[r].sum())
-        room.append(float(free[r].sum()) - (1.0 - fill) * total)
+        demand.append(float(free[r].sum()) - (1.0 - fill) * total)
         largest.append(int(free[r].max()))
-        if room[-1] <= 0 or largest[-1] <= 0:
+        if demand[-1] <= 0 or largest[-1] <= 0:
             raise InputError(f"cannot size pods for {cluster!r}: {fill:.0%} of its {resource} is already in use")
     cores, memory = (free[cluster.schema.index(name)].astype(np.float64) for name in (CPU, MEMORY))
     # On nodes with little memory per core, pods of the average shape would strand cores. Reduce the memory demand until
     # 99 % of the cores are usable.
-    while np.minimum(cores, memory * (room[0] / room[1])).sum() < 0.99 * np.where(memory > 0, cores, 0.0).sum():
-        room[1] *= 0.95
-    return room, largest
+    while np.minimum(cores, memory * (demand[0] / demand[1])).sum() < 0.99 * np.where(memory > 0, cores, 0.0).sum():
+        demand[1] *= 0.95
+    return demand, largest
 
 
 _CPU_STEPS: Final = (1, 2, 5, 10, 25, 50)

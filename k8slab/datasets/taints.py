@@ -6,10 +6,10 @@ import re
 from typing import Final
 
 from k8slab.domain.columns import Taints, Tolerations
-from k8slab.domain.taints import EFFECTS, taint_of, taint_text, toleration_of, toleration_text
+from k8slab.domain.taints import EFFECTS, parse_taint, parse_toleration, taint_text, toleration_text
 
-TAINTS_WANTED: Final = f"key=value:Effect, joined by commas, where an Effect is {', '.join(EFFECTS)}"
-TOLERATIONS_WANTED: Final = "key=value:Effect, key:Effect (any value) or * (any key), joined by commas"
+TAINTS_EXPECTED: Final = f"key=value:Effect, joined by commas, where an Effect is {', '.join(EFFECTS)}"
+TOLERATIONS_EXPECTED: Final = "key=value:Effect, key:Effect (any value) or * (any key), joined by commas"
 _SECONDS: Final = r"(?<=:NoExecute)@[0-9]+$"
 
 
@@ -29,7 +29,7 @@ def parse_taints(text: str) -> Taints:
     >>> taints_text(parse_taints("dedicated=gpu:NoExecute, old"))
     'dedicated=gpu:NoExecute,old:NoSchedule'
     """
-    return tuple(taint_of(item) for item in _items(text))
+    return tuple(parse_taint(item) for item in _items(text))
 
 
 def parse_tolerations(text: str) -> Tolerations:
@@ -38,7 +38,7 @@ def parse_tolerations(text: str) -> Tolerations:
     >>> tolerations_text(parse_tolerations("gpu,team=ml:NoSchedule,*:NoExecute"))
     'gpu,team=ml:NoSchedule,*:NoExecute'
     """
-    return tuple(toleration_of(item) for item in _items(text, timed=True))
+    return tuple(parse_toleration(item) for item in _items(text, timed=True))
 
 
 def _items(text: str, *, timed: bool = False) -> list[str]:

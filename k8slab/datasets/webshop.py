@@ -69,14 +69,14 @@ def _node(number: int, rng: np.random.Generator) -> Object:
     name = f"node-{number}"
     labels = {HOSTNAME: name, ZONE: zone, "disktype": "ssd" if rng.random() < 0.3 else "hdd"}
     spot = rng.random() < 0.2
-    there = [image for image in _IMAGE_MIB if rng.random() < 0.4]
+    cached = [image for image in _IMAGE_MIB if rng.random() < 0.4]
     return {
         "kind": "Node",
         "metadata": {"name": name, "labels": labels},
         "spec": {"taints": [{"key": "spot", "value": "true", "effect": "PreferNoSchedule"}] if spot else []},
         "status": {
             "allocatable": {"cpu": str(cores), "memory": f"{gib}Gi", "pods": "110"},
-            "images": [{"names": [f"{image}:v1"], "sizeBytes": _IMAGE_MIB[image] * 2**20} for image in there],
+            "images": [{"names": [f"{image}:v1"], "sizeBytes": _IMAGE_MIB[image] * 2**20} for image in cached],
         },
     }
 

@@ -123,10 +123,10 @@ class Workload:
             assert len(column) == pods, f"a column of {len(column)} rows for {pods} pods"
 
     def _check_times(self, name: str) -> None:
-        given = getattr(self, name)
-        if given is None:
+        value = getattr(self, name)
+        if value is None:
             return
-        times = _parts.read_only(given, np.int64)
+        times = _parts.read_only(value, np.int64)
         object.__setattr__(self, name, times)
         if times.shape != (len(self.names),):
             raise InputError(f"{name} has shape {times.shape}; expected one value for each of {len(self.names):,} pods")
@@ -203,11 +203,11 @@ class Workload:
         >>> Workload.of(["web", "db"], [[500, 2**30, 1], [2000, 2**33, 1]])
         Workload(2 pods, 2 distinct requests, 2.5 cores, 9 GiB)
         """
-        known = names if isinstance(names, Names) else Names(names)
-        count = len(known)
+        pod_names = names if isinstance(names, Names) else Names(names)
+        count = len(pod_names)
         return cls(
             schema=schema or ResourceSchema(),
-            names=known,
+            names=pod_names,
             requests=np.asarray(requests, dtype=np.int64).reshape(count, len(schema or ResourceSchema())),
             namespaces=namespaces if namespaces is not None else Codes.constant("default", count),
             tolerations=tolerations if tolerations is not None else Codes.constant((), count),
@@ -385,8 +385,8 @@ class Workload:
 
     def _repr_html_(self) -> str:
         rows = [("namespaces", f"{len(np.unique(self.namespaces.codes)):,}")]
-        asked = _parts.totals(self.schema, self.totals())
-        rows += [(name, f"{text} requested") for name, text in asked if name != PODS]
+        totals = _parts.totals(self.schema, self.totals())
+        rows += [(name, f"{text} requested") for name, text in totals if name != PODS]
         codes, sample = self._classes
         counts = np.bincount(codes, minlength=len(sample))
         top = np.argsort(-counts, kind="stable")[:3]
@@ -435,7 +435,7 @@ class Workload:
         index = self._checked_rows(np.asarray(rows))
         return replace(
             self,
-            names=_parts.told_apart(self.names.take(index)) if names is None else names,
+            names=_parts.make_unique(self.names.take(index)) if names is None else names,
             requests=self.requests[index],
             namespaces=self.namespaces.take(index),
             tolerations=self.tolerations.take(index),
@@ -488,8 +488,8 @@ class Workload:
         >>> Workload.synthetic(3).with_times([0, 5, 5]).arrival_ns.tolist()
         [0, 5, 5]
         """
-        runs = np.full(len(self), NEVER) if duration_ns is None else np.asarray(duration_ns)
-        return replace(self, arrival_ns=np.asarray(arrival_ns), duration_ns=runs)
+        durations = np.full(len(self), NEVER) if duration_ns is None else np.asarray(duration_ns)
+        return replace(self, arrival_ns=np.asarray(arrival_ns), duration_ns=durations)
 
     def with_schema(self, schema: ResourceSchema) -> Workload:
         """Extend the workload to more resources.
@@ -509,7 +509,7 @@ class Workload:
         wider = schema.union(self.schema)
         requests = np.zeros((len(self), len(wider)), dtype=np.int64)
         requests[:, self.schema.rows_in(wider)] = self.requests
-        return replace(self, schema=wider, requests=_parts.sealed(requests))
+        return replace(self, schema=wider, requests=_parts.freeze(requests))
 
     def columns(self, schema: ResourceSchema, order: Ints | None = None) -> PodColumns:
         """Return the pods in the form that policies read.
@@ -526,22 +526,22 @@ class Workload:
         PodColumns
             The pods in arrival order.
         """
-        work = self.with_schema(schema)
+        workload = self.with_schema(schema)
         rows = np.arange(len(self)) if order is None else order
-        assert work.schema == schema, f"{schema.names} lacks some of {self.schema.names}"
-        work = work if order is None else work.take(order)
+        assert workload.schema == schema, f"{schema.names} lacks some of {self.schema.names}"
+        workload = workload if order is None else workload.take(order)
         return PodColumns(
             schema=schema,
-            names=work.names,
-            requests=work.requests,
+            names=workload.names,
+            requests=workload.requests,
             rows=rows,
-            namespaces=work.namespaces,
-            tolerations=work.tolerations,
-            priority=work.priority,
-            labels=work.labels,
-            specs=work.specs,
-            leaving=work.leaving,
-            started_ns=work.started_ns,
+            namespaces=workload.namespaces,
+            tolerations=workload.tolerations,
+            priority=workload.priority,
+            labels=workload.labels,
+            specs=workload.specs,
+            leaving=workload.leaving,
+            started_ns=workload.started_ns,
         )
 
     def add_to(self, state: ClusterState) -> Ints:
@@ -639,17 +639,17 @@ class Workload:
                 "names": ["\x00".join(self.names).encode()],
                 "requests": _parts.array_bytes(self.requests),
                 "namespaces": _parts.codes_bytes(self.namespaces),
-                "tolerations": _parts.codes_bytes(_parts.as_texts(self.tolerations, tolerations_text)),
+                "tolerations": _parts.codes_bytes(_parts.format_values(self.tolerations, tolerations_text)),
                 "priority": _parts.array_bytes(self.priority),
                 "labels": _parts.labels_bytes(self.labels),
-                **self._rare_parts(),
+                **self._optional_parts(),
             }
         )
 
-    def _rare_parts(self) -> dict[str, Iterable[bytes]]:
+    def _optional_parts(self) -> dict[str, Iterable[bytes]]:
         """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
-        specs = _parts.as_texts(self.specs, lambda spec: "" if spec == PLAIN else repr(spec))
+        specs = _parts.format_values(self.specs, lambda spec: "" if spec == PLAIN else repr(spec))
         if (specs.codes >= 0).any():
             parts["specs"] = _parts.codes_bytes(specs)
         if self.leaving.any():

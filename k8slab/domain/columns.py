@@ -13,7 +13,7 @@ import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
-from k8slab.domain.devices import Devices, Held
+from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PLAIN, Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
 
@@ -46,8 +46,8 @@ def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S
     """
     if rows <= len(column):
         return column
-    more = max(rows, 2 * len(column)) - len(column)
-    return np.concatenate([column, np.full((more, *column.shape[1:]), fill, dtype=column.dtype)])
+    extra = max(rows, 2 * len(column)) - len(column)
+    return np.concatenate([column, np.full((extra, *column.shape[1:]), fill, dtype=column.dtype)])
 
 
 @dataclass(frozen=True, eq=False)
@@ -294,8 +294,8 @@ class PodColumns:
 
     def labels_of(self, pod: int) -> dict[str, str]:
         """Return the labels of one pod."""
-        found = {key: column[pod] for key, column in self.labels.items()}
-        return {key: value for key, value in found.items() if value is not None}
+        values = {key: column[pod] for key, column in self.labels.items()}
+        return {key: value for key, value in values.items() if value is not None}
 
 
 @dataclass(frozen=True, eq=False)
@@ -308,7 +308,7 @@ class PlacedPods:
 
     pods: PodColumns
     node_rows: Ints
-    devices: Held | None = None
+    devices: DeviceAllocations | None = None
 
     @classmethod
     def none(cls, schema: ResourceSchema) -> PlacedPods:
@@ -356,25 +356,25 @@ class NodeColumns:
 
     def only(self, node_row: int) -> NodeColumns:
         """Return the columns of one node as views, which reflect later writes to the full arrays."""
-        return self._part(slice(node_row, node_row + 1), np.array([node_row]))
+        return self._select(slice(node_row, node_row + 1), np.array([node_row]))
 
     def take(self, node_rows: Ints) -> NodeColumns:
         """Select nodes in the given order, without their bound and nominated pods."""
-        return replace(self._part(node_rows, node_rows), bound=None, bound_specs=(), nominated=None)
+        return replace(self._select(node_rows, node_rows), bound=None, bound_specs=(), nominated=None)
 
-    def _part(self, which: slice | Ints, node_rows: Ints) -> NodeColumns:
+    def _select(self, index: slice | Ints, node_rows: Ints) -> NodeColumns:
         return replace(
             self,
             names=self.names.take(node_rows),
-            allocatable=self.allocatable[:, which],
-            requested=self.requested[:, which],
-            alive=self.alive[which],
-            state=self.state[which],
-            taints=Codes(self.taints.codes[which], self.taints.values),
-            labels={key: Codes(column.codes[which], column.values) for key, column in self.labels.items()},
-            arrays={name: array[which] for name, array in self.arrays.items()},
-            images=Codes(self.images.codes[which], self.images.values),
-            devices=None if self.devices is None else Devices(*(column[which] for column in self.devices)),
+            allocatable=self.allocatable[:, index],
+            requested=self.requested[:, index],
+            alive=self.alive[index],
+            state=self.state[index],
+            taints=Codes(self.taints.codes[index], self.taints.values),
+            labels={key: Codes(column.codes[index], column.values) for key, column in self.labels.items()},
+            arrays={name: array[index] for name, array in self.arrays.items()},
+            images=Codes(self.images.codes[index], self.images.values),
+            devices=None if self.devices is None else Devices(*(column[index] for column in self.devices)),
         )
 
     @property

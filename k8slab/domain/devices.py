@@ -9,18 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Ints
 from k8slab.domain.resources import GPU
 
-WHOLE: Final = 1000  # milli-GPU per device
-MOST_DEVICES: Final = 63  # per node, so that a pod's devices fit in an int64 bitmask
+MILLI_PER_GPU: Final = 1000  # milli-GPU per device
+MAX_DEVICES: Final = 63  # per node, so that a pod's devices fit in an int64 bitmask
 # Milli-GPU per unit of each GPU resource. The Kubernetes device plugin counts whole devices.
-MILLI: Final = {GPU: 1, "nvidia.com/gpu": WHOLE}
+MILLI_PER_UNIT: Final = {GPU: 1, "nvidia.com/gpu": MILLI_PER_GPU}
 # For GPUs shared by memory: the node's total GPU memory, of which a pod takes part on one GPU, and its GPU count.
 GPU_MEMORY: Final = "aliyun.com/gpu-mem"
 GPU_COUNT: Final = "aliyun.com/gpu-count"
@@ -57,11 +58,11 @@ class Slicing:
 
     def milli_of(self, bits: int) -> int:
         """Convert a slot bitmask to milli-GPU."""
-        return bits.bit_count() * WHOLE // self.slots
+        return bits.bit_count() * MILLI_PER_GPU // self.slots
 
-    def profile_for(self, want: int) -> str:
+    def profile_for(self, request: int) -> str:
         """Return the smallest profile that covers a request in milli-GPU, or "" if none does."""
-        sizes = {name: size for name, (size, _) in self.profiles.items() if size * WHOLE >= want * self.slots}
+        sizes = {name: size for name, (size, _) in self.profiles.items() if size * MILLI_PER_GPU >= request * self.slots}
         return min(sizes, key=lambda name: sizes[name], default="")
 
 
@@ -100,7 +101,7 @@ class Devices(NamedTuple):
     slots: Ints
 
 
-class Held(NamedTuple):
+class DeviceAllocations(NamedTuple):
     """The allocations of P pods on the devices of their nodes.
 
     amounts : int[P, D]  units
@@ -111,17 +112,17 @@ class Held(NamedTuple):
     slots: npt.NDArray[np.integer]
 
 
-def counts_devices(names: Sequence[str]) -> bool:
+def has_device_resources(names: Sequence[str]) -> bool:
     """Return whether any of these resources is provided by shared devices."""
-    return any(name in MILLI or name == GPU_MEMORY for name in names)
+    return any(name in MILLI_PER_UNIT or name == GPU_MEMORY for name in names)
 
 
 def milli_units(names: Sequence[str]) -> Ints:
     """Return int64[R]: the milli-GPU per unit of each resource."""
-    return np.array([MILLI.get(name, 0) for name in names], dtype=np.int64)
+    return np.array([MILLI_PER_UNIT.get(name, 0) for name in names], dtype=np.int64)
 
 
-def asked_units(names: Sequence[str], requests: Ints) -> Ints:
+def device_requests(names: Sequence[str], requests: Ints) -> Ints:
     """Return each pod's device request, int64[P], from requests int64[P, R]: milli-GPU, or else GPU memory."""
     milli = requests @ milli_units(names)
     memory = requests[:, names.index(GPU_MEMORY)] if GPU_MEMORY in names else np.zeros_like(milli)
@@ -130,27 +131,27 @@ def asked_units(names: Sequence[str], requests: Ints) -> Ints:
 
 def device_capacity(names: Sequence[str], allocatable: Ints) -> Ints:
     """Return the capacity of each device, int64[N, D], from the nodes' allocatable resources, int64[R, N]."""
-    each, count = np.full(allocatable.shape[1], WHOLE), milli_units(names) @ allocatable // WHOLE
+    device_size, count = np.full(allocatable.shape[1], MILLI_PER_GPU), milli_units(names) @ allocatable // MILLI_PER_GPU
     if GPU_MEMORY in names and GPU_COUNT in names:
         memory, gpus = allocatable[names.index(GPU_MEMORY)], allocatable[names.index(GPU_COUNT)]
         shared = (count == 0) & (gpus > 0)
-        each, count = np.where(shared, memory // np.maximum(gpus, 1), each), np.where(shared, gpus, count)
+        device_size, count = np.where(shared, memory // np.maximum(gpus, 1), device_size), np.where(shared, gpus, count)
     # A node with more devices than the bitmask can hold is not tracked. Callers that need its devices report that.
-    count = np.where(count > MOST_DEVICES, 0, count)
-    return np.where(np.arange(int(count.max(initial=0))) < count[:, None], each[:, None], 0).astype(np.int64)
+    count = np.where(count > MAX_DEVICES, 0, count)
+    return np.where(np.arange(int(count.max(initial=0))) < count[:, None], device_size[:, None], 0).astype(np.int64)
 
 
 def tracked_devices(names: Sequence[str], allocatable: Ints) -> tuple[Ints, Ints]:
     """Return the capacity of each device, int64[N, D] with D >= 1, and each node's device size, int64[N].
 
-    The size is -1 for a node whose GPU resources do not describe one set of up to `MOST_DEVICES` devices.
+    The size is -1 for a node whose GPU resources do not describe one set of up to `MAX_DEVICES` devices.
     Only the node's totals limit its pods.
     """
-    found = device_capacity(names, allocatable)
-    capacity = found if found.shape[1] else np.zeros((len(found), 1), dtype=np.int64)
+    devices = device_capacity(names, allocatable)
+    capacity = devices if devices.shape[1] else np.zeros((len(devices), 1), dtype=np.int64)
     if GPU_MEMORY in names:
         capacity[(allocatable[names.index(GPU_MEMORY)] > 0) & (milli_units(names) @ allocatable > 0)] = 0
-    return capacity, np.where((capacity[:, 0] == 0) & (asked_units(names, allocatable.T) > 0), -1, capacity[:, 0])
+    return capacity, np.where((capacity[:, 0] == 0) & (device_requests(names, allocatable.T) > 0), -1, capacity[:, 0])
 
 
 def request_limits(free: Ints, size: Ints) -> Ints:
@@ -163,21 +164,21 @@ def request_limits(free: Ints, size: Ints) -> Ints:
     return np.where(size < 0, np.iinfo(np.int64).max, np.maximum(idle, free.max(axis=1, initial=0)))
 
 
-def default_allocation(free: Ints, want: int) -> Ints:
+def default_allocation(free: Ints, request: int) -> Ints:
     """Return the units, int64[D], that a request takes: the fullest device that holds it, or else the emptiest ones.
 
     >>> [default_allocation(np.array([1000, 600, 1000]), want).tolist() for want in (500, 2000)]
     [[0, 500, 0], [1000, 0, 1000]]
     """
-    enough = np.flatnonzero(free >= want)
+    enough = np.flatnonzero(free >= request)
     if not len(enough):
-        return idlest(free, want)
+        return allocate_emptiest(free, request)
     taken = np.zeros_like(free)
-    taken[enough[np.argmin(free[enough])]] = want
+    taken[enough[np.argmin(free[enough])]] = request
     return taken
 
 
-def fullest(free: Ints, capacity: Ints, want: int) -> Ints | None:
+def allocate_best_fit(free: Ints, capacity: Ints, request: int) -> Ints | None:
     """Return the units, int64[D], that a request takes under the default rule, or None if it does not fit.
 
     A share goes to the fullest device that can hold it, and whole devices are the first idle ones. Ties go to the
@@ -187,41 +188,45 @@ def fullest(free: Ints, capacity: Ints, want: int) -> Ints | None:
     [0, 0, 500]
     """
     taken = np.zeros_like(free)
-    each = int(capacity.max(initial=0))
-    if 0 < want < each:
-        enough = np.flatnonzero(free >= want)
+    device_size = int(capacity.max(initial=0))
+    if 0 < request < device_size:
+        enough = np.flatnonzero(free >= request)
         if not len(enough):
             return None
-        taken[enough[np.argmin(free[enough])]] = want
+        taken[enough[np.argmin(free[enough])]] = request
         return taken
-    whole = np.flatnonzero((free == capacity) & (capacity > 0))
-    count = want // each if each else 0
-    if not each or want % each or count > len(whole):
+    idle = np.flatnonzero((free == capacity) & (capacity > 0))
+    count = request // device_size if device_size else 0
+    if not device_size or request % device_size or count > len(idle):
         return None
-    taken[whole[:count]] = each
+    taken[idle[:count]] = device_size
     return taken
 
 
-def idlest(free: Ints, want: int) -> Ints:
+def allocate_emptiest(free: Ints, request: int) -> Ints:
     """Return the units, int64[D], for a request that fits no single device, filling the emptiest devices first."""
     taken = np.zeros_like(free)
     for device in np.argsort(-free, kind="stable").tolist():
-        taken[device] = max(min(want - int(taken.sum()), int(free[device])), 0)
+        taken[device] = max(min(request - int(taken.sum()), int(free[device])), 0)
     return taken
 
 
-def sliced(slicing: Slicing, taken: Ints, capacity: Ints, profile: str, want: int) -> tuple[int, int]:
+def allocate_slice(slicing: Slicing, taken: Ints, capacity: Ints, profile: str, request: int) -> tuple[int, int]:
     """Return (device, slot bitmask) for a MIG slice on the fullest device that fits it, or (-1, 0).
 
     taken   : int64[D]  bitmask of the occupied slots
     profile : "" selects the smallest profile that covers the request in milli-GPU
     """
-    name = profile or slicing.profile_for(want)
+    name = profile or slicing.profile_for(request)
     order = sorted(np.flatnonzero(capacity > 0).tolist(), key=lambda j: -int(taken[j]).bit_count())
     places = ((device, slicing.place(int(taken[device]), name)) for device in order)
     return next((place for place in places if place[1]), (-1, 0))
 
 
-def bits_of(amounts: npt.NDArray[np.integer]) -> Ints:
+def device_mask(amounts: npt.NDArray[np.integer]) -> Ints:
     """Return int64[P]: a bitmask of the devices with a nonzero amount in int[P, D]."""
     return np.asarray((amounts > 0) @ (np.int64(1) << np.arange(amounts.shape[1])), dtype=np.int64)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

@@ -13,58 +13,58 @@ from k8slab.domain.columns import NOT_STARTED, Codes, Names, NodeColumns, PodCol
 from k8slab.domain.models import NODE_STATES, Node, NodeState, Pod, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema
-from k8slab.domain.taints import taint_of, toleration_of
+from k8slab.domain.taints import parse_taint, parse_toleration
 from k8slab.errors import InputError
 from k8slab.units import bytes_to_mib, cores_to_milli, mib_to_bytes, milli_to_cores
 
 # Node entities have no pod limit.
 UNLIMITED_PODS: Final = 2**31 - 1
 # The limit for all inputs: float64 is exact up to here, and no machine has 8 PiB of memory.
-_ABSURD: Final = 2**53
-_DUST: Final = 1e-9
+_MAX_AMOUNT: Final = 2**53
+_TOLERANCE: Final = 1e-9
 
 
-def milli_of(cores: float, what: str) -> int:
+def ceil_milli(cores: float, where: str) -> int:
     """Convert cores to milli-CPU, rounding up; negative values give 0. Raises InputError if not finite or too large."""
-    return _bounded(cores_to_milli(_not_negative(cores, what)), what, cores)
+    return _bounded(cores_to_milli(_not_negative(cores, where)), where, cores)
 
 
-def bytes_of(mib: float, what: str) -> int:
-    """Convert MiB to bytes, under the rules of `milli_of`."""
-    return _bounded(mib_to_bytes(_not_negative(mib, what)), what, mib)
+def ceil_bytes(mib: float, where: str) -> int:
+    """Convert MiB to bytes, under the rules of `ceil_milli`."""
+    return _bounded(mib_to_bytes(_not_negative(mib, where)), where, mib)
 
 
-def whole_milli_of(cores: float, what: str) -> int:
-    """Like `milli_of`, but round down, so that capacity is never overstated."""
-    milli = milli_of(cores, what)
-    return milli if milli_to_cores(milli) <= cores + _DUST else max(milli - 1, 0)
+def floor_milli(cores: float, where: str) -> int:
+    """Like `ceil_milli`, but round down, so that capacity is never overstated."""
+    milli = ceil_milli(cores, where)
+    return milli if milli_to_cores(milli) <= cores + _TOLERANCE else max(milli - 1, 0)
 
 
-def whole_bytes_of(mib: float, what: str) -> int:
-    """Like `bytes_of`, but round down, so that capacity is never overstated."""
-    amount = bytes_of(mib, what)
-    return amount if bytes_to_mib(amount) <= mib + _DUST else max(amount - 1, 0)
+def floor_bytes(mib: float, where: str) -> int:
+    """Like `ceil_bytes`, but round down, so that capacity is never overstated."""
+    amount = ceil_bytes(mib, where)
+    return amount if bytes_to_mib(amount) <= mib + _TOLERANCE else max(amount - 1, 0)
 
 
 def check_pod(pod: Pod) -> None:
     """Raise InputError for a pod with a phase, priority, count, label or amount that no column can hold."""
-    what = f"pod {pod.pod_id!r}"
+    where = f"pod {pod.pod_id!r}"
     if not isinstance(pod.phase, PodPhase):
-        raise InputError(f"{what}: phase is {pod.phase!r}; expected a PodPhase")
+        raise InputError(f"{where}: phase is {pod.phase!r}; expected a PodPhase")
     if not -(2**31) <= pod.priority < 2**31:
-        raise InputError(f"{what}: priority is {pod.priority!r}; expected an int32")
+        raise InputError(f"{where}: priority is {pod.priority!r}; expected an int32")
     if not -(2**31) <= pod.restart_count < 2**31:
-        raise InputError(f"{what}: restart_count is {pod.restart_count!r}; expected an int32")
-    _check_labels(what, pod.labels)
+        raise InputError(f"{where}: restart_count is {pod.restart_count!r}; expected an int32")
+    _check_labels(where, pod.labels)
     request_of(pod)
 
 
 def check_node(node: Node) -> None:
     """Raise InputError for a node with a state, label or amount that no column can hold."""
-    what = f"node {node.node_id!r}"
+    where = f"node {node.node_id!r}"
     if not isinstance(node.state, NodeState):
-        raise InputError(f"{what}: state is {node.state!r}; expected a NodeState")
-    _check_labels(what, node.labels)
+        raise InputError(f"{where}: state is {node.state!r}; expected a NodeState")
+    _check_labels(where, node.labels)
     allocatable_of(node)
     used_of(node)
 
@@ -75,45 +75,45 @@ def request_of(pod: Pod) -> dict[str, int]:
         if amount < 0:
             raise InputError(f"pod {pod.pod_id!r}: {name} is {amount!r}; expected 0 or more")
     return {
-        CPU: milli_of(pod.cpu_request, f"pod {pod.pod_id!r}: cpu_request"),
-        MEMORY: bytes_of(pod.memory_request, f"pod {pod.pod_id!r}: memory_request"),
+        CPU: ceil_milli(pod.cpu_request, f"pod {pod.pod_id!r}: cpu_request"),
+        MEMORY: ceil_bytes(pod.memory_request, f"pod {pod.pod_id!r}: memory_request"),
         PODS: 1,
     }
 
 
 def spec_of(pod: Pod) -> PodSpec:
-    """Return a pod's image and limits as a template for replicas. Raises InputError like `milli_of`."""
-    cpu = milli_of(pod.cpu_limit, f"pod {pod.pod_id!r}: cpu_limit")
-    memory = bytes_of(pod.memory_limit, f"pod {pod.pod_id!r}: memory_limit")
+    """Return a pod's image and limits as a template for replicas. Raises InputError like `ceil_milli`."""
+    cpu = ceil_milli(pod.cpu_limit, f"pod {pod.pod_id!r}: cpu_limit")
+    memory = ceil_bytes(pod.memory_limit, f"pod {pod.pod_id!r}: memory_limit")
     return PodSpec(images=(pod.container_image,), limits=((CPU, cpu), (MEMORY, memory)))
 
 
 def allocatable_of(node: Node) -> dict[str, int]:
-    """Return a node's allocatable amounts by resource. Raises InputError like `milli_of`."""
+    """Return a node's allocatable amounts by resource. Raises InputError like `ceil_milli`."""
     return {
-        CPU: whole_milli_of(node.cpu_allocatable, f"node {node.node_id!r}: cpu_allocatable"),
-        MEMORY: whole_bytes_of(node.memory_allocatable, f"node {node.node_id!r}: memory_allocatable"),
+        CPU: floor_milli(node.cpu_allocatable, f"node {node.node_id!r}: cpu_allocatable"),
+        MEMORY: floor_bytes(node.memory_allocatable, f"node {node.node_id!r}: memory_allocatable"),
         PODS: UNLIMITED_PODS,
     }
 
 
 def used_of(node: Node) -> dict[str, int]:
-    """Return a node's reported usage by resource. Raises InputError like `milli_of`."""
+    """Return a node's reported usage by resource. Raises InputError like `ceil_milli`."""
     return {
-        CPU: milli_of(node.cpu_used, f"node {node.node_id!r}: cpu_used"),
-        MEMORY: bytes_of(node.memory_used, f"node {node.node_id!r}: memory_used"),
+        CPU: ceil_milli(node.cpu_used, f"node {node.node_id!r}: cpu_used"),
+        MEMORY: ceil_bytes(node.memory_used, f"node {node.node_id!r}: memory_used"),
         PODS: len(node.pods),
     }
 
 
 def taints_of(node: Node) -> Taints:
     """Parse a node's taints, ignoring empty strings."""
-    return tuple(taint_of(text) for text in map(str.strip, node.taints) if text)
+    return tuple(parse_taint(text) for text in map(str.strip, node.taints) if text)
 
 
 def tolerations_of(pod: Pod) -> Tolerations:
     """Parse a pod's tolerations, ignoring empty strings."""
-    return tuple(toleration_of(text) for text in map(str.strip, pod.tolerations) if text)
+    return tuple(parse_toleration(text) for text in map(str.strip, pod.tolerations) if text)
 
 
 def node_columns_of(nodes: Sequence[Node]) -> NodeColumns:
@@ -151,31 +151,31 @@ def pod_columns_of(pods: Sequence[Pod], schema: ResourceSchema, first_row: int =
     )
 
 
-def _check_labels(what: str, labels: Mapping[str, str]) -> None:
+def _check_labels(where: str, labels: Mapping[str, str]) -> None:
     for key, value in labels.items():
         if not isinstance(key, str) or not isinstance(value, str):
-            raise InputError(f"{what}: label {key!r} is {value!r}; expected a string key and value")
+            raise InputError(f"{where}: label {key!r} is {value!r}; expected a string key and value")
 
 
 def _labels(labels: Sequence[dict[str, str]]) -> dict[str, Codes[str]]:
-    keys = dict.fromkeys(key for of_one in labels for key in of_one)
-    return {key: Codes.of(of_one.get(key) for of_one in labels) for key in keys}
+    keys = dict.fromkeys(key for entry in labels for key in entry)
+    return {key: Codes.of(entry.get(key) for entry in labels) for key in keys}
 
 
 def _stack(schema: ResourceSchema, amounts: Sequence[dict[str, int]]) -> Ints:
     rows = np.zeros((len(amounts), len(schema)), dtype=np.int64)
-    for row, of_one in enumerate(amounts):
-        rows[row] = schema.vector(of_one)
+    for row, entry in enumerate(amounts):
+        rows[row] = schema.vector(entry)
     return rows
 
 
-def _not_negative(amount: float, what: str) -> float:
+def _not_negative(amount: float, where: str) -> float:
     if not math.isfinite(amount):
-        raise InputError(f"{what} is {amount!r}; expected a finite number")
+        raise InputError(f"{where} is {amount!r}; expected a finite number")
     return max(amount, 0)
 
 
-def _bounded(amount: int, what: str, given: float) -> int:
-    if amount > _ABSURD:
-        raise InputError(f"{what} is {given!r}, which is too large; expected at most 2^53 milli-CPU or bytes")
+def _bounded(amount: int, where: str, original: float) -> int:
+    if amount > _MAX_AMOUNT:
+        raise InputError(f"{where} is {original!r}, which is too large; expected at most 2^53 milli-CPU or bytes")
     return amount

@@ -11,19 +11,19 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 SECOND_NS: Final = 1_000_000_000
 
 
-def to_ns(instant: datetime) -> int:
+def to_ns(timestamp: datetime) -> int:
     """Convert a datetime exactly to nanoseconds since the Unix epoch. A naive datetime is treated as UTC.
 
     >>> to_ns(datetime(1970, 1, 1, 0, 0, 1, 5))
     1000005000
     """
-    aware = instant if instant.tzinfo is not None else instant.replace(tzinfo=UTC)
+    aware = timestamp if timestamp.tzinfo is not None else timestamp.replace(tzinfo=UTC)
     return (aware - _EPOCH) // timedelta(microseconds=1) * 1000
 
 
-def from_ns(instant_ns: int) -> datetime:
+def from_ns(time_ns: int) -> datetime:
     """Convert nanoseconds since the Unix epoch to a UTC datetime, truncated to microseconds."""
-    return _EPOCH + timedelta(microseconds=instant_ns // 1000)
+    return _EPOCH + timedelta(microseconds=time_ns // 1000)
 
 
 class UtcTime:

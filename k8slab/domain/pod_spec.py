@@ -165,8 +165,8 @@ class PodSpec:
 
     def naming(self, resources: Collection[str]) -> PodSpec:
         """Return the spec without adjustments for these resources, for a pod that requests them explicitly."""
-        left = tuple(item for item in self.adjustments if item.resource not in resources)
-        return self if left == self.adjustments else replace(self, adjustments=left)
+        remaining = tuple(item for item in self.adjustments if item.resource not in resources)
+        return self if remaining == self.adjustments else replace(self, adjustments=remaining)
 
     @property
     def looks_at_room_alone(self) -> bool:

@@ -10,7 +10,7 @@ from typing import Any
 from k8slab.domain.ports import IntentPort
 
 
-def replicate(thing: Any, name: str, intents: IntentPort, *, verbs: Iterable[str] = (), memory: Iterable[str]) -> None:
+def replicate(target: Any, name: str, intents: IntentPort, *, verbs: Iterable[str] = (), memory: Iterable[str]) -> None:
     """Keep an object identical on all members that register their own instance under the same name.
 
     verbs : the methods that become replicated commands, called on the leader and applied by all members. Their effect
@@ -31,12 +31,12 @@ def replicate(thing: Any, name: str, intents: IntentPort, *, verbs: Iterable[str
     notes.add you
     ['hello']
     """
-    for verb in verbs:
-        intents.register(f"{name}.{verb}", getattr(thing, verb))
-        setattr(thing, verb, partial(intents.decide, f"{name}.{verb}"))
-    kept = tuple(memory)
+    for method in verbs:
+        intents.register(f"{name}.{method}", getattr(target, method))
+        setattr(target, method, partial(intents.decide, f"{name}.{method}"))
+    attributes = tuple(memory)
     intents.keep(
         name,
-        lambda: deepcopy({attribute: getattr(thing, attribute) for attribute in kept}),
-        lambda copy: vars(thing).update(copy),
+        lambda: deepcopy({attribute: getattr(target, attribute) for attribute in attributes}),
+        lambda copy: vars(target).update(copy),
     )

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes, Taint, Taints, Toleration, Tolerations
 EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
-def taint_of(text: str) -> Taint:
+def parse_taint(text: str) -> Taint:
     """Parse "key=value:Effect", where the value and the effect are optional. Never raises.
 
     The part after the last colon is an effect only if Kubernetes defines it. A malformed taint therefore repels pods
@@ -27,7 +27,7 @@ def taint_of(text: str) -> Taint:
     return Taint(key, value, effect or "NoSchedule")
 
 
-def toleration_of(text: str) -> Toleration:
+def parse_toleration(text: str) -> Toleration:
     """Parse "key=value:Effect". Omitting the value or the effect matches any, and the key "*" matches any key.
 
     "key:NoExecute@30" tolerates the taint for 30 seconds.
@@ -40,37 +40,37 @@ def toleration_of(text: str) -> Toleration:
     30
     """
     timed, _, seconds = text.rpartition("@")
-    lasting = int(seconds) if seconds.isascii() and seconds.isdigit() and _split_effect(timed)[1] else None
-    pair, effect = _split_effect(text if lasting is None else timed)
+    duration_s = int(seconds) if seconds.isascii() and seconds.isdigit() and _split_effect(timed)[1] else None
+    pair, effect = _split_effect(text if duration_s is None else timed)
     key, equal, value = pair.partition("=")
-    return Toleration("" if key == "*" else key, "Equal" if equal else "Exists", value, effect, lasting)
+    return Toleration("" if key == "*" else key, "Equal" if equal else "Exists", value, effect, duration_s)
 
 
 def taint_text(taint: Taint) -> str:
-    """Format a taint for `taint_of`."""
+    """Format a taint for `parse_taint`."""
     return f"{taint.key}{'=' + taint.value if taint.value else ''}:{taint.effect}"
 
 
 def toleration_text(toleration: Toleration) -> str:
-    """Format a toleration for `toleration_of`."""
+    """Format a toleration for `parse_toleration`."""
     value = "" if toleration.operator == "Exists" else f"={toleration.value}"
     effect = f":{toleration.effect}" if toleration.effect else ""
     return f"{toleration.key or '*'}{value}{effect}{'' if toleration.seconds is None else f'@{toleration.seconds}'}"
 
 
-def disliked(taints: Iterable[Taints]) -> set[Taint]:
+def soft_taints(taints: Iterable[Taints]) -> set[Taint]:
     """Return the PreferNoSchedule taints of the given nodes."""
-    return {taint for one in taints for taint in one if taint.effect == "PreferNoSchedule"}
+    return {taint for node_taints in taints for taint in node_taints if taint.effect == "PreferNoSchedule"}
 
 
-def unwelcome(taints: Iterable[Taint], tolerations: Tolerations) -> bool:
+def any_untolerated(taints: Iterable[Taint], tolerations: Tolerations) -> bool:
     """Return whether any of the taints is not tolerated."""
     return any(not any(item.tolerates(taint) for item in tolerations) for taint in taints)
 
 
-def avoided(taints: Codes[Taints], tolerations: Tolerations) -> npt.NDArray[np.bool_]:
+def soft_tainted_nodes(taints: Codes[Taints], tolerations: Tolerations) -> npt.NDArray[np.bool_]:
     """Return bool[N]: the nodes with a PreferNoSchedule taint that is not tolerated."""
-    verdicts = [unwelcome(disliked([one]), tolerations) for one in taints.values]
+    verdicts = [any_untolerated(soft_taints([node_taints]), tolerations) for node_taints in taints.values]
     return np.array([*verdicts, False], dtype=np.bool_)[taints.codes]
 
 

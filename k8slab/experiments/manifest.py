@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from k8slab.policies import Policy
 
 _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
-_NEEDED: Final = {"versions", "cluster", "workload", "policies", "seeds", "order", "baseline", "result"}
+_REQUIRED_KEYS: Final = {"versions", "cluster", "workload", "policies", "seeds", "order", "baseline", "result"}
 
 
 def versions() -> dict[str, str]:
@@ -43,105 +43,105 @@ def inputs(cluster: Cluster, workload: Workload) -> dict[str, Any]:
 
 def check_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Workload) -> None:
     """Raise InputError if the cluster or the workload does not match the manifest."""
-    found = inputs(cluster, workload)
+    current = inputs(cluster, workload)
     for kind, count in (("cluster", "nodes"), ("workload", "pods")):
-        want, have = manifest[kind], found[kind]
-        if want["sha256"] != have["sha256"]:
+        expected, actual = manifest[kind], current[kind]
+        if expected["sha256"] != actual["sha256"]:
             raise InputError(
-                f"the {kind} does not match the manifest: it has {have[count]:,} {count} and the hash "
-                f"{have['sha256'][:12]}...; expected {want[count]:,} {count} and {want['sha256'][:12]}... "
-                f"({want['source']})"
+                f"the {kind} does not match the manifest: it has {actual[count]:,} {count} and the hash "
+                f"{actual['sha256'][:12]}...; expected {expected[count]:,} {count} and {expected['sha256'][:12]}... "
+                f"({expected['source']})"
             )
 
 
 def differing_versions(manifest: Mapping[str, Any]) -> list[str]:
     """List the packages whose version differs from the manifest, as in "numpy 2.4.1 (manifest: 2.3.0)"."""
-    now = versions()
+    installed = versions()
     return [
-        f"{name} {now.get(name, 'missing')} (manifest: {then})"
-        for name, then in manifest["versions"].items()
-        if now.get(name) != then
+        f"{name} {installed.get(name, 'missing')} (manifest: {recorded})"
+        for name, recorded in manifest["versions"].items()
+        if installed.get(name) != recorded
     ]
 
 
 def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
     """Load a manifest from a mapping or a JSON file. Raises InputError if it is not a comparison manifest."""
     if isinstance(manifest, Mapping):
-        found: Any = dict(manifest)
+        data: Any = dict(manifest)
     else:
-        found = parse_json(read_text(manifest, what="the manifest"), str(manifest))
+        data = parse_json(read_text(manifest, what="the manifest"), str(manifest))
         forget_input(manifest)  # a rerun may be saved over the folder that its manifest came from
-    if not isinstance(found, dict):
-        raise InputError(f"a comparison manifest must be a JSON object; found a {type(found).__name__}")
-    missing = _NEEDED - set(found)
+    if not isinstance(data, dict):
+        raise InputError(f"a comparison manifest must be a JSON object; found a {type(data).__name__}")
+    missing = _REQUIRED_KEYS - set(data)
     if missing:
         raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; expected a k8slab comparison manifest")
-    return found
+    return data
 
 
-def policies(manifest: Mapping[str, Any], own: Iterable[Policy] = ()) -> tuple[Policy, ...]:
+def policies(manifest: Mapping[str, Any], custom: Iterable[Policy] = ()) -> tuple[Policy, ...]:
     """Return the manifest's policies in order: those in `custom` by name, the others rebuilt from built-in plugins.
 
     Raises InputError if a policy with a custom plugin is missing from `custom`, or differs from the manifest.
     """
-    given = {policy.name: policy for policy in own}
-    return tuple(given.get(entry["name"]) or _rebuilt(entry) for entry in _checked(manifest["policies"], given))
+    custom_by_name = {policy.name: policy for policy in custom}
+    return tuple(custom_by_name.get(entry["name"]) or _rebuild_policy(entry) for entry in _check_custom_policies(manifest["policies"], custom_by_name))
 
 
-def _checked(entries: list[dict[str, Any]], given: Mapping[str, Policy]) -> list[dict[str, Any]]:
+def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> list[dict[str, Any]]:
     for entry in entries:
-        policy = given.get(entry["name"])
+        policy = custom_by_name.get(entry["name"])
         if policy is None:
             continue
-        here, there = plain(policy.arguments()), _without(entry, "summary")
-        if here != there:
-            changed = _changed_code(here, there)
-            what = f"the code of its plugin {changed!r} has changed" if changed else f"got {here}, expected {there}"
-            raise InputError(f"the policy {policy.name!r} does not match the manifest: {what}")
+        actual, recorded = json_round_trip(policy.arguments()), _without(entry, "summary")
+        if actual != recorded:
+            changed = _changed_code(actual, recorded)
+            detail = f"the code of its plugin {changed!r} has changed" if changed else f"got {actual}, expected {recorded}"
+            raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
     return entries
 
 
-def _changed_code(here: Mapping[str, Any], there: Mapping[str, Any]) -> str | None:
+def _changed_code(actual: Mapping[str, Any], recorded: Mapping[str, Any]) -> str | None:
     """Return the first plugin whose code differs, or None if the policies differ in any other way."""
-    ours, theirs = _plugins(here), _plugins(there)
-    if [_without(plugin, "code_sha256") for plugin in ours] != [_without(plugin, "code_sha256") for plugin in theirs]:
+    actual_plugins, recorded_plugins = _plugins(actual), _plugins(recorded)
+    if [_without(plugin, "code_sha256") for plugin in actual_plugins] != [_without(plugin, "code_sha256") for plugin in recorded_plugins]:
         return None
-    differing = [str(one["name"]) for one, other in zip(ours, theirs, strict=True) if one != other]
-    return differing[0] if differing and here["ties"] == there["ties"] else None
+    differing = [str(first["name"]) for first, second in zip(actual_plugins, recorded_plugins, strict=True) if first != second]
+    return differing[0] if differing and actual["ties"] == recorded["ties"] else None
 
 
 def _plugins(entry: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    after = [entry["post_filter"]] if entry["post_filter"] else []
-    return [*entry["filters"], *entry["scores"], *after]
+    post_filters = [entry["post_filter"]] if entry["post_filter"] else []
+    return [*entry["filters"], *entry["scores"], *post_filters]
 
 
-def _rebuilt(entry: Mapping[str, Any]) -> Policy:
+def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
     from k8slab.policies import Policy
     from k8slab.policies.sampling import Sampling
     from k8slab.policies.ties import check_ties
 
     if "profiles" in entry:
-        profiles = [replace(_rebuilt(one), scheduler_name=one["scheduler_name"]) for one in entry["profiles"]]
+        profiles = [replace(_rebuild_policy(profile), scheduler_name=profile["scheduler_name"]) for profile in entry["profiles"]]
         return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
-    shipped = _shipped_plugins()
-    foreign = [name for name in _plugin_names(entry) if name not in shipped]
-    if foreign:
+    builtin = _builtin_plugins()
+    custom = [name for name in _plugin_names(entry) if name not in builtin]
+    if custom:
         raise InputError(
-            f"the policy {entry['name']!r} in the manifest uses the custom plugin {foreign[0]!r}: "
+            f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]!r}: "
             f"pass the policy itself, as in rerun(..., policies=[...])"
         )
     return Policy(
         entry["name"],
         entry.get("summary", ""),
-        tuple(_made(plugin, shipped) for plugin in entry["filters"]),
-        tuple((_made(plugin, shipped), plugin["weight"]) for plugin in entry["scores"]),
+        tuple(_build_plugin(plugin, builtin) for plugin in entry["filters"]),
+        tuple((_build_plugin(plugin, builtin), plugin["weight"]) for plugin in entry["scores"]),
         check_ties(entry["ties"]),
-        _made(entry["post_filter"], shipped) if entry["post_filter"] else None,
+        _build_plugin(entry["post_filter"], builtin) if entry["post_filter"] else None,
         Sampling(**entry["sampling"]) if "sampling" in entry else None,
     )
 
 
-def _shipped_plugins() -> dict[str, Any]:
+def _builtin_plugins() -> dict[str, Any]:
     from k8slab.policies import plugins as p
     from k8slab.policies.preemption import DefaultPreemption
 
@@ -156,33 +156,33 @@ def _plugin_names(entry: Mapping[str, Any]) -> list[str]:
     return [plugin["name"] for plugin in _plugins(entry)]
 
 
-def _made(plugin: Mapping[str, Any], shipped: Mapping[str, Any]) -> Any:
+def _build_plugin(plugin: Mapping[str, Any], builtin: Mapping[str, Any]) -> Any:
     """Build a built-in plugin from its manifest entry."""
     arguments = {key: value for key, value in plugin.items() if key not in ("name", "weight")}
     try:
         if "strategy" not in arguments:
-            return _read(shipped[plugin["name"]], arguments)
+            return _from_arguments(builtin[plugin["name"]], arguments)
         # NodeResourcesFit stores its strategy by name, with the strategy's arguments in the same entry.
-        own: dict[str, Any] = {key: arguments.pop(key) for key in ("resources", "shape") if key in arguments}
-        strategy = _read(shipped[arguments.pop("strategy")], own)
-        return replace(_read(shipped[plugin["name"]], arguments), strategy=strategy)
+        strategy_arguments: dict[str, Any] = {key: arguments.pop(key) for key in ("resources", "shape") if key in arguments}
+        strategy = _from_arguments(builtin[arguments.pop("strategy")], strategy_arguments)
+        return replace(_from_arguments(builtin[plugin["name"]], arguments), strategy=strategy)
     except (KeyError, TypeError, ValueError) as error:
         raise InputError(f"cannot build the plugin {plugin['name']!r} from the manifest: {error}") from error
 
 
-def _read(kind: Any, arguments: Mapping[str, Any]) -> Any:
+def _from_arguments(kind: Any, arguments: Mapping[str, Any]) -> Any:
     return from_json(kind, json.dumps(arguments))
 
 
-def described(policy: Policy) -> dict[str, Any]:
+def describe_policy(policy: Policy) -> dict[str, Any]:
     """Return a policy's manifest entry: all of its settings, and its summary for the report."""
-    return {**plain(policy.arguments()), "summary": policy.summary}
+    return {**json_round_trip(policy.arguments()), "summary": policy.summary}
 
 
-def _without(entry: Mapping[str, Any], left_out: str) -> dict[str, Any]:
-    return {key: value for key, value in entry.items() if key != left_out}
+def _without(entry: Mapping[str, Any], omitted: str) -> dict[str, Any]:
+    return {key: value for key, value in entry.items() if key != omitted}
 
 
-def plain(value: Any) -> Any:
+def json_round_trip(value: Any) -> Any:
     """Round-trip a value through JSON, so that tuples become lists and keys become strings."""
     return json.loads(json.dumps(value))

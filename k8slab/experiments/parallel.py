@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 Task = TypeVar("Task")
 Result = TypeVar("Result")
 # Starting a worker takes about this long, so shorter work is faster in the calling process.
-PATIENCE_S: Final = 4.0
+POOL_START_DELAY_S: Final = 4.0
 
 
-def side_by_side(
+def run_in_processes(
     call: Callable[[Task], Result],
     tasks: Sequence[Task],
     workers: int | None = None,
@@ -48,48 +48,48 @@ def side_by_side(
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
     WORKERS.check(workers, "workers")
-    left = deque(enumerate(tasks))
-    helpers = _Helpers(call, left, workers or cpu_count())
-    late = Timer(PATIENCE_S, helpers.take_over)
+    pending = deque(enumerate(tasks))
+    pool = _WorkerPool(call, pending, workers or cpu_count())
+    start_timer = Timer(POOL_START_DELAY_S, pool.submit_pending)
     try:
         if len(tasks) > 1 and workers is None:
-            late.start()
+            start_timer.start()
         elif len(tasks) > 1:
-            helpers.take_over()
-        while left:
-            number, task = left.popleft()
-            yield number, call(task)
-        _end(late)
-        yield from helpers.results(tick)
+            pool.submit_pending()
+        while pending:
+            index, task = pending.popleft()
+            yield index, call(task)
+        _cancel_timer(start_timer)
+        yield from pool.results(tick)
     finally:
-        _end(late)
-        helpers.end()
+        _cancel_timer(start_timer)
+        pool.shutdown()
 
 
-def _end(timer: Timer) -> None:
+def _cancel_timer(timer: Timer) -> None:
     timer.cancel()
     if timer.is_alive():
         timer.join()
 
 
-class _Helpers(Generic[Task, Result]):
+class _WorkerPool(Generic[Task, Result]):
     """Worker processes that take over the tasks that have not started."""
 
-    def __init__(self, call: Callable[[Task], Result], left: deque[tuple[int, Task]], count: int) -> None:
+    def __init__(self, call: Callable[[Task], Result], pending: deque[tuple[int, Task]], count: int) -> None:
         self._call = call
-        self._left = left
+        self._pending = pending
         self._count = count
-        self._taken: dict[Future[Result], tuple[int, Task]] = {}
+        self._submitted: dict[Future[Result], tuple[int, Task]] = {}
         self._pool: ProcessPoolExecutor | None = None
         self._pipe_ends: tuple[Connection, ...] = ()
 
-    def take_over(self) -> None:
+    def submit_pending(self) -> None:
         """Submit all pending tasks, unless one process is enough or the system cannot start processes."""
         # Unlike multiprocessing, loky needs no `if __name__ == "__main__"` and can pickle classes defined in a
         # notebook.
         from loky import ProcessPoolExecutor
 
-        count = min(self._count, len(self._left))
+        count = min(self._count, len(self._pending))
         if self._count == 1 or not count:
             return
         try:
@@ -97,28 +97,28 @@ class _Helpers(Generic[Task, Result]):
             self._pool = ProcessPoolExecutor(count, initializer=_exit_with_parent, initargs=self._pipe_ends[:1])
         except OSError:
             return
-        with _interrupts_for_others():
-            while self._left:
-                number, task = self._left.popleft()
-                self._taken[self._pool.submit(self._call, task)] = number, task
+        with _block_sigint():
+            while self._pending:
+                index, task = self._pending.popleft()
+                self._submitted[self._pool.submit(self._call, task)] = index, task
 
     def results(self, tick: Callable[[], None]) -> Iterator[tuple[int, Result]]:
         """Yield the results in order of completion."""
-        waiting = set(self._taken)
+        waiting = set(self._submitted)
         while waiting:
             done, waiting = wait(waiting, timeout=0.2, return_when=FIRST_COMPLETED)
             tick()
             for future in done:
-                number, task = self._taken[future]
+                index, task = self._submitted[future]
                 try:
-                    yield number, future.result()
+                    yield index, future.result()
                 except PicklingError:  # the task cannot be sent to a worker, so run it here
-                    yield number, self._call(task)
+                    yield index, self._call(task)
                 except BrokenProcessPool as error:
                     text = "a worker process ran out of memory or was killed; try fewer workers"
                     raise K8slabError(text) from error
 
-    def end(self) -> None:
+    def shutdown(self) -> None:
         """Kill the workers, even if they are busy."""
         if self._pool is not None:
             self._pool.shutdown(kill_workers=True)
@@ -138,15 +138,15 @@ def _exit_with_parent(pipe: Connection) -> None:
 
 
 @contextmanager
-def _interrupts_for_others() -> Iterator[None]:
+def _block_sigint() -> Iterator[None]:
     """Block SIGINT where supported, so that workers started in the block ignore Ctrl-C. The parent stops them."""
     if not hasattr(signal, "pthread_sigmask"):
         yield
         return
     # Start the resource tracker first: starting it with the first worker would unblock SIGINT in this thread.
     resource_tracker.ensure_running()
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)

@@ -11,15 +11,15 @@ from typing import Any, Final, Protocol
 from k8slab.kernels._numba import compile_notice
 
 # Shorter work shows no bar, because a bar that only flashes is distracting.
-PATIENCE_S: Final = 2.0
+SHOW_DELAY_S: Final = 2.0
 REDRAW_S: Final = 0.25
 _WIDTH: Final = 30
-_compiling_said = False
+_compilation_announced = False
 
 
-class _Drawing(Protocol):
+class _Renderer(Protocol):
     def update(self, done: int) -> None: ...
-    def say(self, message: str) -> None: ...
+    def print_message(self, message: str) -> None: ...
     def close(self) -> None: ...
 
 
@@ -30,62 +30,62 @@ class ProgressBar:
     stdout for results.
     """
 
-    def __init__(self, label: str, total: int, *, silent: bool = False, told: bool = False) -> None:
+    def __init__(self, label: str, total: int, *, silent: bool = False, announce: bool = False) -> None:
         self._label = label
         self._total = total
         self._silent = silent
-        self._told = told
+        self._announce = announce
         self._done = 0
         self._started = time.monotonic()
-        self._drawing: _Drawing | None = None
+        self._renderer: _Renderer | None = None
 
     def advance(self, steps: int = 1) -> None:
         """Add to the number of completed steps."""
         self._done += steps
         self.tick()
 
-    def reach(self, done: int) -> None:
+    def set_completed(self, done: int) -> None:
         """Set the number of completed steps."""
         self._done = done
         self.tick()
 
     def tick(self) -> None:
         """Redraw the bar if the initial delay has passed."""
-        if self._drawing is None and not self._silent and time.monotonic() - self._started >= PATIENCE_S:
+        if self._renderer is None and not self._silent and time.monotonic() - self._started >= SHOW_DELAY_S:
             self._open()
-        if self._drawing is not None:
-            self._drawing.update(self._done)
+        if self._renderer is not None:
+            self._renderer.update(self._done)
 
-    def say(self, message: str) -> None:
+    def print_message(self, message: str) -> None:
         """Print one line, unless the bar is silent."""
         if not self._silent:
             self._open()
-            assert self._drawing is not None
-            self._drawing.say(message)
+            assert self._renderer is not None
+            self._renderer.print_message(message)
 
-    def say_compiling(self) -> None:
+    def announce_compilation(self) -> None:
         """Report that kernels are being compiled, once per process.
 
         The delay would otherwise be unexplained, so a silent bar also reports it if `announce` is set.
         """
-        global _compiling_said
-        if _compiling_said or (self._silent and not self._told):
+        global _compilation_announced
+        if _compilation_announced or (self._silent and not self._announce):
             return
-        _compiling_said = True
+        _compilation_announced = True
         if self._silent:
             print(compile_notice.MESSAGE, file=sys.stderr, flush=True)
-        self.say(compile_notice.MESSAGE)
+        self.print_message(compile_notice.MESSAGE)
 
     def close(self) -> None:
         """Stop drawing the bar."""
-        if self._drawing is not None:
-            self._drawing.close()
-            self._drawing = None
+        if self._renderer is not None:
+            self._renderer.close()
+            self._renderer = None
 
     def _open(self) -> None:
-        if self._drawing is None:
-            drawing = _NotebookLine if in_notebook() else _RichBar
-            self._drawing = drawing(self._label, self._total, self._started)
+        if self._renderer is None:
+            renderer = _NotebookLine if in_notebook() else _RichBar
+            self._renderer = renderer(self._label, self._total, self._started)
 
 
 class _RichBar:
@@ -107,7 +107,7 @@ class _RichBar:
     def update(self, done: int) -> None:
         self._bar.update(self._task, completed=done)
 
-    def say(self, message: str) -> None:
+    def print_message(self, message: str) -> None:
         self._bar.console.print(message, highlight=False, markup=False, emoji=False)
 
     def close(self) -> None:
@@ -127,18 +127,18 @@ class _NotebookLine:
         self._label = label
         self._total = total
         self._started = started
-        self._drawn = started
+        self._last_drawn = started
         self._done = 0
         self._line = display(_Text(label), display_id=True)
 
     def update(self, done: int) -> None:
         self._done = done
         now = time.monotonic()
-        if now - self._drawn >= REDRAW_S:
-            self._drawn = now
+        if now - self._last_drawn >= REDRAW_S:
+            self._last_drawn = now
             self._line.update(_Text(self._text(now - self._started)))
 
-    def say(self, message: str) -> None:
+    def print_message(self, message: str) -> None:
         print(message)
 
     def close(self) -> None:
@@ -161,19 +161,19 @@ class _Text(str):
 
 @contextmanager
 def progress_bar(
-    label: str, total: int, *, show: bool = True, told: bool | None = None
+    label: str, total: int, *, show: bool = True, announce: bool | None = None
 ) -> Iterator[ProgressBar]:
     """Provide a bar for a `with` block. It is silent if `show` is False or there is no terminal or notebook.
 
     announce : whether a silent bar reports kernel compilation on stderr; by default the value of `show`
     """
     silent = not (show and (sys.stderr.isatty() or in_notebook()))
-    bar = ProgressBar(label, total, silent=silent, told=show if told is None else told)
-    compile_notice.listen(bar.say_compiling)
+    bar = ProgressBar(label, total, silent=silent, announce=show if announce is None else announce)
+    compile_notice.add_listener(bar.announce_compilation)
     try:
         yield bar
     finally:
-        compile_notice.forget(bar.say_compiling)
+        compile_notice.remove_listener(bar.announce_compilation)
         bar.close()
 
 

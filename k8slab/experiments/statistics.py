@@ -36,10 +36,10 @@ Verdict = Literal["higher", "lower", "equal", "not distinguishable", "too few se
 
 CONFIDENCE: Final = 0.95
 RESAMPLES: Final = 10_000
-_RESAMPLED_FROM: Final = 5
+_MIN_BOOTSTRAP_SIZE: Final = 5
 # All 2**16 sign patterns are enumerated in 10 ms. With more seeds, that many patterns are sampled.
-_EXACT_UP_TO: Final = 16
-_DEALS: Final = 4_000
+_MAX_EXACT_SIZE: Final = 16
+_PERMUTATIONS: Final = 4_000
 _BATCH_VALUES: Final = 2**21
 
 
@@ -128,7 +128,7 @@ def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, see
     if np.all(sample == sample[0]):
         return Interval(float(sample[0]), float(sample[0]), float(sample[0]))
     student = float(stdtrit(n - 1, (1.0 - confidence) / 2.0))
-    if n < _RESAMPLED_FROM:
+    if n < _MIN_BOOTSTRAP_SIZE:
         half = -student * float(sample.std(ddof=1)) / n**0.5
         return Interval(mean, mean - half, mean + half)
     tail = float(ndtr(student * np.sqrt(n / (n - 1))))
@@ -145,11 +145,11 @@ def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
     """
     sample = np.asarray(differences, dtype=np.float64)
     n = len(sample)
-    if n <= _EXACT_UP_TO:
+    if n <= _MAX_EXACT_SIZE:
         sums = (1.0 - 2.0 * ((np.arange(2**n)[:, None] >> np.arange(n)) & 1)) @ sample
     else:
         rng = np.random.default_rng(seed)
-        sums = np.concatenate([rng.choice((-1.0, 1.0), (size, n)) @ sample for size in _batches(2**_EXACT_UP_TO, n)])
+        sums = np.concatenate([rng.choice((-1.0, 1.0), (size, n)) @ sample for size in _batches(2**_MAX_EXACT_SIZE, n)])
         sums[0] = sample.sum()  # the observed signs are one of the outcomes, so p is never 0
     observed = abs(sample.sum())
     # Mathematically equal sums can differ in their last bits, and must count as equally extreme.
@@ -163,11 +163,11 @@ def range_p(values: Floats, gap: float, *, seed: int = 0) -> float:
     values : float64[K, S]  a metric by policy and seed
     """
     rng = np.random.default_rng(seed)
-    copies = (np.broadcast_to(values.T, (size, *values.T.shape)) for size in _batches(_DEALS, values.size))
+    copies = (np.broadcast_to(values.T, (size, *values.T.shape)) for size in _batches(_PERMUTATIONS, values.size))
     means = np.concatenate([rng.permuted(batch, axis=2).mean(axis=1) for batch in copies])
     # Allow for rounding error in equal sums, and count the observed outcome as one of the permutations.
-    far = np.ptp(means, axis=1) >= gap - 1e-9 * float(np.abs(values).max(initial=0.0))
-    return float((1 + far.sum()) / (1 + _DEALS))
+    extreme = np.ptp(means, axis=1) >= gap - 1e-9 * float(np.abs(values).max(initial=0.0))
+    return float((1 + extreme.sum()) / (1 + _PERMUTATIONS))
 
 
 def behind_best(values: Floats, best: int, *, confidence: float = CONFIDENCE) -> npt.NDArray[np.bool_]:

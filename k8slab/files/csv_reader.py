@@ -82,7 +82,7 @@ def find_header(text: str, name: str, is_heading: Callable[[str], bool]) -> Head
         if best is None and (declared := _SEPARATOR_LINE.fullmatch(line)) and declared[1] in _SEPARATORS + ":^~":
             separators = declared[1]
             continue
-        for separator in sorted(separators, key=lambda one: (one == " ", -line.count(one))):
+        for separator in sorted(separators, key=lambda candidate: (candidate == " ", -line.count(candidate))):
             cells, end = _read_record(text, match.start(), separator)
             # A title sentence can contain headings too, so spaces count as separators only as a last resort.
             score = sum(map(is_heading, set(cells[:200])))

@@ -12,7 +12,7 @@ import numpy as np
 
 from k8slab.domain.ports import IntentPort
 from k8slab.domain.row_map import RowMap
-from k8slab.infrastructure.entity_view import EntityWindow
+from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
 
 MIN_JOURNAL_ROWS: Final = 4096
@@ -44,7 +44,7 @@ class Compactor:
     def __init__(self, state: ClusterState, intents: IntentPort | None) -> None:
         self._state = state
         self._intents = intents
-        self._holders: list[RowHolder] = [EntityWindow(state)]
+        self._holders: list[RowHolder] = [EntityView(state)]
         if intents is not None:
             intents.register("compact", self._compact)
 

@@ -20,7 +20,7 @@ from k8slab.domain.models import Node, NodeState, Pod, PodPhase
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 
 _THREADS: Final = 8
-_EACH: Final = 25
+_SAVES_PER_THREAD: Final = 25
 
 
 def check_pod_repository(make: Callable[[], PodRepositoryPort]) -> None:
@@ -36,13 +36,13 @@ def check_pod_repository(make: Callable[[], PodRepositoryPort]) -> None:
     AssertionError
         At the first violation.
     """
-    _pods_come_back(make())
-    _pods_are_listed(make())
-    _pods_are_replaced_and_deleted(make())
-    _pods_are_snapshots(make())
+    _check_pod_round_trip(make())
+    _check_pod_listing(make())
+    _check_pod_updates(make())
+    _check_pod_isolation(make())
     repo = make()
     _in_threads(lambda number: repo.save_pod(_pod(f"pod-{number}")))
-    _expect(len(repo.list_pods()), _THREADS * _EACH, f"pods after {_THREADS} threads saved {_EACH} each")
+    _expect(len(repo.list_pods()), _THREADS * _SAVES_PER_THREAD, f"pods after {_THREADS} threads saved {_SAVES_PER_THREAD} each")
 
 
 def check_node_repository(make: Callable[[], NodeRepositoryPort]) -> None:
@@ -58,26 +58,26 @@ def check_node_repository(make: Callable[[], NodeRepositoryPort]) -> None:
     AssertionError
         At the first violation.
     """
-    _nodes_come_back(make())
-    _nodes_are_listed_and_replaced(make())
-    _nodes_are_snapshots(make())
+    _check_node_round_trip(make())
+    _check_node_updates(make())
+    _check_node_isolation(make())
     repo = make()
     _in_threads(lambda number: repo.save_node(_node(f"node-{number}")))
-    _expect(len(repo.list_nodes()), _THREADS * _EACH, f"nodes after {_THREADS} threads saved {_EACH} each")
+    _expect(len(repo.list_nodes()), _THREADS * _SAVES_PER_THREAD, f"nodes after {_THREADS} threads saved {_SAVES_PER_THREAD} each")
 
 
 # -- pods ----------------------------------------------------------------------
 
 
 def _pod(pod_id: str, **changes: Any) -> Pod:
-    given: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "name": "web",
         "namespace": "shop",
         "node_id": "",
         "phase": PodPhase.PENDING,
         "container_image": "nginx:1.27",
     }
-    return Pod(pod_id, **{**given, **changes})
+    return Pod(pod_id, **{**defaults, **changes})
 
 
 def _full_pod() -> Pod:
@@ -100,7 +100,7 @@ def _full_pod() -> Pod:
     )
 
 
-def _pods_come_back(repo: PodRepositoryPort) -> None:
+def _check_pod_round_trip(repo: PodRepositoryPort) -> None:
     _expect(repo.get_pod("nobody"), None, "get_pod of an id that was never saved")
     _expect(repo.list_pods(), [], "list_pods of an empty repository")
     for saved in (_pod("plain"), _full_pod()):
@@ -109,7 +109,7 @@ def _pods_come_back(repo: PodRepositoryPort) -> None:
     _expect_same(repo.list_pods()[1], _full_pod(), "list_pods")
 
 
-def _pods_are_listed(repo: PodRepositoryPort) -> None:
+def _check_pod_listing(repo: PodRepositoryPort) -> None:
     for pod_id, namespace in (("z", "shop"), ("a", "bank"), ("m", "shop")):
         repo.save_pod(_pod(pod_id, namespace=namespace))
     _expect([pod.pod_id for pod in repo.list_pods()], ["z", "a", "m"], "list_pods, in the order first saved")
@@ -117,7 +117,7 @@ def _pods_are_listed(repo: PodRepositoryPort) -> None:
     _expect([pod.pod_id for pod in repo.list_pods(namespace="none")], [], "list_pods of a namespace without pods")
 
 
-def _pods_are_replaced_and_deleted(repo: PodRepositoryPort) -> None:
+def _check_pod_updates(repo: PodRepositoryPort) -> None:
     for pod_id in ("first", "second"):
         repo.save_pod(_pod(pod_id))
     changed = _pod("first", name="api", namespace="bank", cpu_request=2.0, priority=3, labels={"app": "api"})
@@ -136,11 +136,11 @@ def _pods_are_replaced_and_deleted(repo: PodRepositoryPort) -> None:
     _expect([pod.pod_id for pod in repo.list_pods()], ["second", "first"], "list_pods after deleting and saving again")
 
 
-def _pods_are_snapshots(repo: PodRepositoryPort) -> None:
-    given = _full_pod()
-    repo.save_pod(given)
-    for what, pod in (
-        ("that was saved", given),
+def _check_pod_isolation(repo: PodRepositoryPort) -> None:
+    original = _full_pod()
+    repo.save_pod(original)
+    for context, pod in (
+        ("that was saved", original),
         ("from get_pod", repo.get_pod("p")),
         ("from list_pods", repo.list_pods()[0]),
     ):
@@ -148,7 +148,7 @@ def _pods_are_snapshots(repo: PodRepositoryPort) -> None:
         pod.phase = PodPhase.FAILED
         pod.labels["changed"] = "yes"
         pod.tolerations.append("changed")
-        _expect_same(repo.get_pod("p"), _full_pod(), f"get_pod, after the object {what} was changed and not saved,")
+        _expect_same(repo.get_pod("p"), _full_pod(), f"get_pod, after the object {context} was changed and not saved,")
 
 
 # -- nodes -----------------------------------------------------------------------
@@ -176,17 +176,17 @@ def _full_node() -> Node:
     )
 
 
-def _nodes_come_back(repo: NodeRepositoryPort) -> None:
+def _check_node_round_trip(repo: NodeRepositoryPort) -> None:
     _expect(repo.get_node("nobody"), None, "get_node of an id that was never saved")
     _expect(repo.list_nodes(), [], "list_nodes of an empty repository")
-    nothing = _node("nothing", cpu_allocatable=0, memory_allocatable=0, cpu_used=1.5)
-    for saved in (_node("plain"), nothing, _node("used", cpu_used=10.0), _full_node()):
+    zero_capacity = _node("nothing", cpu_allocatable=0, memory_allocatable=0, cpu_used=1.5)
+    for saved in (_node("plain"), zero_capacity, _node("used", cpu_used=10.0), _full_node()):
         repo.save_node(saved)
         _expect_same(repo.get_node(saved.node_id), saved, "get_node")
     _expect_same(repo.list_nodes()[3], _full_node(), "list_nodes")
 
 
-def _nodes_are_listed_and_replaced(repo: NodeRepositoryPort) -> None:
+def _check_node_updates(repo: NodeRepositoryPort) -> None:
     for node_id in ("z", "a", "m"):
         repo.save_node(_node(node_id))
     changed = _node("z", name="other", state=NodeState.NOT_READY, cpu_allocatable=1.0, pods=["p"], cpu_used=0.5)
@@ -200,11 +200,11 @@ def _nodes_are_listed_and_replaced(repo: NodeRepositoryPort) -> None:
     _expect(repo.get_node("nobody"), None, "get_node after update_node_resources of an id that was never saved")
 
 
-def _nodes_are_snapshots(repo: NodeRepositoryPort) -> None:
-    given = _full_node()
-    repo.save_node(given)
-    for what, node in (
-        ("that was saved", given),
+def _check_node_isolation(repo: NodeRepositoryPort) -> None:
+    original = _full_node()
+    repo.save_node(original)
+    for context, node in (
+        ("that was saved", original),
         ("from get_node", repo.get_node("n")),
         ("from list_nodes", repo.list_nodes()[0]),
     ):
@@ -213,22 +213,22 @@ def _nodes_are_snapshots(repo: NodeRepositoryPort) -> None:
         node.pods.append("changed")
         node.labels["changed"] = "yes"
         node.taints.append("changed")
-        _expect_same(repo.get_node("n"), _full_node(), f"get_node, after the object {what} was changed and not saved,")
+        _expect_same(repo.get_node("n"), _full_node(), f"get_node, after the object {context} was changed and not saved,")
 
 
 # -- shared helpers --------------------------------------------------------------
 
 
-def _expect(found: object, wanted: object, what: str) -> None:
-    if found != wanted:
-        raise AssertionError(f"{what}: got {found!r}, expected {wanted!r}")
+def _expect(actual: object, expected: object, context: str) -> None:
+    if actual != expected:
+        raise AssertionError(f"{context}: got {actual!r}, expected {expected!r}")
 
 
-def _expect_same(found: Pod | Node | None, wanted: Pod | Node, what: str) -> None:
-    if found is None:
-        raise AssertionError(f"{what}: got None, expected {wanted!r}")
-    for field in fields(wanted):
-        _expect(getattr(found, field.name), getattr(wanted, field.name), f"{what} returns a wrong {field.name}")
+def _expect_same(actual: Pod | Node | None, expected: Pod | Node, context: str) -> None:
+    if actual is None:
+        raise AssertionError(f"{context}: got None, expected {expected!r}")
+    for field in fields(expected):
+        _expect(getattr(actual, field.name), getattr(expected, field.name), f"{context} returns a wrong {field.name}")
 
 
 def _in_threads(save: Callable[[int], None]) -> None:
@@ -243,7 +243,7 @@ def _in_threads(save: Callable[[int], None]) -> None:
             raised.append(error)
 
     threads = [
-        threading.Thread(target=run, args=(range(first, _THREADS * _EACH, _THREADS),)) for first in range(_THREADS)
+        threading.Thread(target=run, args=(range(first, _THREADS * _SAVES_PER_THREAD, _THREADS),)) for first in range(_THREADS)
     ]
     for thread in threads:
         thread.start()

@@ -28,16 +28,16 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, NodeColumns, PodColumns
 from k8slab.domain.entity_columns import (
     allocatable_of,
-    bytes_of,
+    ceil_bytes,
+    ceil_milli,
     check_node,
     check_pod,
-    milli_of,
+    floor_bytes,
+    floor_milli,
     request_of,
     taints_of,
     tolerations_of,
     used_of,
-    whole_bytes_of,
-    whole_milli_of,
 )
 from k8slab.domain.instants import from_ns
 from k8slab.domain.models import NODE_STATES, POD_PHASES, Node, Pod, PodPhase, utc_now
@@ -50,7 +50,7 @@ from k8slab.units import bytes_to_mib, milli_to_cores
 
 _ENDED: Final = (PodPhase.SUCCEEDED, PodPhase.FAILED)
 # A hidden attribute of a node, ignored by comparison and `replace`: its origin and its usage when it was read.
-_READ: Final = "_read"
+_READ_MARKER: Final = "_read"
 
 
 @dataclass
@@ -71,7 +71,7 @@ class Records:
 _RECORDS: Final[WeakKeyDictionary[ClusterState, Records]] = WeakKeyDictionary()
 
 
-class EntityWindow:
+class EntityView:
     """Reads and writes the entities of a state. All views of one state show the same data."""
 
     def __init__(self, state: ClusterState) -> None:
@@ -105,7 +105,7 @@ class EntityWindow:
             amounts = request_of(pod)
             row = self.state.pod_row(pod.pod_id)
             row = self._add_pod(pod, amounts) if row < 0 else self._update_pod(row, pod, amounts)
-            self._settle_claims(pod.pod_id, self.state.pod_request[row])
+            self._resolve_claims(pod.pod_id, self.state.pod_request[row])
             self._place(row, pod)
             if self.state.pod_restarts[row] != pod.restart_count:
                 self.state.update_pod(row, restarts=pod.restart_count)
@@ -117,7 +117,7 @@ class EntityWindow:
             row = self.state.pod_row(pod_id)
             if row < 0:
                 return False
-            self._settle_claims(pod_id, self.state.pod_request[row])
+            self._resolve_claims(pod_id, self.state.pod_request[row])
             self._unstrand(row)
             self.state.remove_pods(row)
             self._records.pods.pop(row, None)
@@ -149,8 +149,8 @@ class EntityWindow:
     def _update_pod(self, row: int, pod: Pod, amounts: Mapping[str, int]) -> int:
         request = self.state.pod_request[row].copy()
         request[[self._cpu, self._memory]] = amounts[CPU], amounts[MEMORY]
-        now = self._pods(np.array([row]))[0]
-        same = (request == self.state.pod_request[row]).all() and _traits(now) == _traits(pod)
+        current = self._pods(np.array([row]))[0]
+        same = (request == self.state.pod_request[row]).all() and _scheduling_fields(current) == _scheduling_fields(pod)
         if not same:
             self.state.update_pod(
                 row,
@@ -167,15 +167,15 @@ class EntityWindow:
         """Bind, unbind or finish a pod so that its row matches `pod`. Capacity is not checked for observed state."""
         state, code = self.state, POD_PHASES.index(pod.phase)
         target = state.node_row(pod.node_id) if pod.node_id else -1
-        wanted = -1 if pod.phase is PodPhase.SUCCEEDED else target
-        held = int(state.pod_node[row])
+        desired = -1 if pod.phase is PodPhase.SUCCEEDED else target
+        current = int(state.pod_node[row])
         self._unstrand(row)
-        if held >= 0 and held != wanted:
+        if current >= 0 and current != desired:
             state.finish(row, code) if pod.phase is PodPhase.SUCCEEDED else state.unbind(row)
-        if wanted >= 0 and held != wanted:
+        if desired >= 0 and current != desired:
             if state.pod_phase[row] != POD_PHASES.index(PodPhase.PENDING):
                 state.set_phase(row, POD_PHASES.index(PodPhase.PENDING))
-            state.bind(row, wanted, force=True)
+            state.bind(row, desired, force=True)
         if state.pod_phase[row] != code:
             state.set_phase(row, code)
         if pod.node_id and target < 0:
@@ -209,8 +209,8 @@ class EntityWindow:
             namespace=columns.namespaces[index] or "",
             node_id=self._node_id(row, saved, phase),
             phase=phase,
-            cpu_request=_exact(saved.cpu_request, cpu, milli_of, milli_to_cores),
-            memory_request=_exact(saved.memory_request, memory, bytes_of, bytes_to_mib),
+            cpu_request=_exact(saved.cpu_request, cpu, ceil_milli, milli_to_cores),
+            memory_request=_exact(saved.memory_request, memory, ceil_bytes, bytes_to_mib),
             labels=_in_order(saved.labels, _labels(columns.labels, index)),
             tolerations=list(saved.tolerations)
             if tolerations_of(saved) == tolerations
@@ -222,25 +222,25 @@ class EntityWindow:
 
     def _created(self, columns: PodColumns, index: int) -> datetime:
         """Return the pod's start time, or the current time if it has not started. No column holds creation times."""
-        clock, began_ns = self.state.clock, int(columns.started_ns[index])
-        if began_ns == NOT_STARTED and clock is None:
+        clock, started_ns = self.state.clock, int(columns.started_ns[index])
+        if started_ns == NOT_STARTED and clock is None:
             return utc_now()
-        return from_ns(began_ns if clock is None else min(began_ns, clock.now()))
+        return from_ns(started_ns if clock is None else min(started_ns, clock.now()))
 
     def _node_id(self, row: int, saved: Pod, phase: PodPhase) -> str:
         """Return the pod's current node, its last node if it finished, or the unknown node that it was saved on."""
-        held, last = int(self.state.pod_node[row]), int(self.state.pod_last_node[row])
-        if held >= 0:
-            return self.state.node_name(held)
+        current, last = int(self.state.pod_node[row]), int(self.state.pod_last_node[row])
+        if current >= 0:
+            return self.state.node_name(current)
         if saved.phase is phase and (phase in _ENDED or self.state.node_row(saved.node_id) < 0):
             return saved.node_id
         return self.state.node_name(last) if phase in _ENDED and last >= 0 else ""
 
     # -- nodes ---------------------------------------------------------------
 
-    def says_usage(self, node: Node) -> bool:
+    def usage_changed(self, node: Node) -> bool:
         """Return whether the node's pods or usage differ from what this view returned for it."""
-        return vars(node).get(_READ) != (id(self._records), *_usage_of(node))
+        return vars(node).get(_READ_MARKER) != (id(self._records), *_usage_of(node))
 
     def save_node(self, node: Node, with_usage: bool) -> None:
         """Add or update a node. The only pods that move are those saved on it while it was unknown.
@@ -253,7 +253,7 @@ class EntityWindow:
             known = self.state.node_row(node.node_id)
             row = self._add_node(node, allocatable) if known < 0 else self._update_node(known, node, allocatable)
             if with_usage or known < 0:
-                self._take_usage(row, node)
+                self._store_usage(row, node)
             self._records.nodes[row] = _copy_of(node)
 
     def get_node(self, node_id: str) -> Node | None:
@@ -266,11 +266,11 @@ class EntityWindow:
         """Return copies of the nodes in insertion order."""
         with self.state.lock:
             columns = self.state.node_columns()
-            held: dict[int, list[int]] = {}
+            pod_rows: dict[int, list[int]] = {}
             for pod_row in np.flatnonzero(self.state.pod_node >= 0).tolist():
-                held.setdefault(int(self.state.pod_node[pod_row]), []).append(pod_row)
+                pod_rows.setdefault(int(self.state.pod_node[pod_row]), []).append(pod_row)
             rows = np.flatnonzero(self.state.node_alive).tolist()
-            return [self._node(row, columns, held.get(row, [])) for row in rows]
+            return [self._node(row, columns, pod_rows.get(row, [])) for row in rows]
 
     def _add_node(self, node: Node, allocatable: Mapping[str, int]) -> int:
         (row,) = self.state.add_nodes(
@@ -298,7 +298,7 @@ class EntityWindow:
         self.state.set_node_state(row, NODE_STATES.index(node.state))
         return row
 
-    def _take_usage(self, row: int, node: Node) -> None:
+    def _store_usage(self, row: int, node: Node) -> None:
         """Store the usage that the node's listed pods do not explain as unattributed usage."""
         listed, used = set(node.pods), used_of(node)
         bound = {self.state.pod_name(pod_row): pod_row for pod_row in self.state.pods_on(row).tolist()}
@@ -311,7 +311,7 @@ class EntityWindow:
         if not self._records.claims[row]:
             del self._records.claims[row]
 
-    def _settle_claims(self, pod_id: str, request: Ints) -> None:
+    def _resolve_claims(self, pod_id: str, request: Ints) -> None:
         """Remove the claims on a pod, and subtract its request from those nodes' unattributed usage."""
         for row, claimed in list(self._records.claims.items()):
             if pod_id not in claimed:
@@ -329,7 +329,7 @@ class EntityWindow:
         if (foreign != self.state.foreign[:, row]).any():
             self.state.set_foreign(row, foreign)
 
-    def _node(self, row: int, columns: NodeColumns, held: Iterable[int]) -> Node:
+    def _node(self, row: int, columns: NodeColumns, pod_rows: Iterable[int]) -> Node:
         saved = self._records.nodes.get(row)
         if saved is None:
             saved = self._records.nodes[row] = _node_of_columns(columns, row)
@@ -339,22 +339,22 @@ class EntityWindow:
         node = replace(
             saved,
             state=NODE_STATES[columns.state[row]],
-            cpu_allocatable=_exact(saved.cpu_allocatable, cpu, whole_milli_of, milli_to_cores),
-            memory_allocatable=_exact(saved.memory_allocatable, memory, whole_bytes_of, bytes_to_mib),
-            cpu_used=_exact(saved.cpu_used, cpu_used, milli_of, milli_to_cores),
-            memory_used=_exact(saved.memory_used, memory_used, bytes_of, bytes_to_mib),
-            pods=self._pods_listed(row, saved, held),
+            cpu_allocatable=_exact(saved.cpu_allocatable, cpu, floor_milli, milli_to_cores),
+            memory_allocatable=_exact(saved.memory_allocatable, memory, floor_bytes, bytes_to_mib),
+            cpu_used=_exact(saved.cpu_used, cpu_used, ceil_milli, milli_to_cores),
+            memory_used=_exact(saved.memory_used, memory_used, ceil_bytes, bytes_to_mib),
+            pods=self._pods_listed(row, saved, pod_rows),
             labels=_in_order(saved.labels, _labels(columns.labels, row)),
             taints=list(saved.taints) if taints_of(saved) == taints else [taint_text(taint) for taint in taints],
         )
-        vars(node)[_READ] = (id(self._records), *_usage_of(node))
+        vars(node)[_READ_MARKER] = (id(self._records), *_usage_of(node))
         return node
 
-    def _pods_listed(self, row: int, saved: Node, held: Iterable[int]) -> list[str]:
+    def _pods_listed(self, row: int, saved: Node, pod_rows: Iterable[int]) -> list[str]:
         """Return the node's pods in their saved order, including claims, followed by pods bound since."""
-        bound = dict.fromkeys(self.state.pod_name(pod_row) for pod_row in held)
-        here = bound.keys() | self._records.claims.get(row, set())
-        listed = [name for name in saved.pods if name in here]
+        bound = dict.fromkeys(self.state.pod_name(pod_row) for pod_row in pod_rows)
+        present = bound.keys() | self._records.claims.get(row, set())
+        listed = [name for name in saved.pods if name in present]
         for name in listed:
             bound.pop(name, None)
         return [*listed, *bound]
@@ -397,9 +397,9 @@ def _copy_of(node: Node) -> Node:
     return replace(node, pods=list(node.pods), labels=dict(node.labels), taints=list(node.taints))
 
 
-def _exact(saved: float, column: int, to_int: Callable[[float, str], int], back: Callable[[int], float]) -> float:
+def _exact(saved: float, column: int, to_int: Callable[[float, str], int], to_float: Callable[[int], float]) -> float:
     """Return the saved float if it still agrees with the column, and otherwise the column's value."""
-    return saved if to_int(saved, "a saved amount") == column else back(column)
+    return saved if to_int(saved, "a saved amount") == column else to_float(column)
 
 
 def _labels(columns: Mapping[str, Codes[str]], row: int) -> dict[str, str]:
@@ -411,5 +411,5 @@ def _in_order(saved: dict[str, str], found: dict[str, str]) -> dict[str, str]:
     return dict(saved) if saved == found else found
 
 
-def _traits(pod: Pod) -> tuple[object, ...]:
+def _scheduling_fields(pod: Pod) -> tuple[object, ...]:
     return pod.namespace, pod.priority, pod.labels, tolerations_of(pod)

@@ -16,7 +16,7 @@ from k8slab.domain.ports import TimePort
 from k8slab.errors import InputError
 
 # Long enough for a member to become the leader and act on earlier reports.
-FRESH_NS: Final = 60 * SECOND_NS
+REPORT_TTL_NS: Final = 60 * SECOND_NS
 
 
 class ReportedHealth:
@@ -50,7 +50,7 @@ class ReportedHealth:
             self._failed.pop(pod_id, None)
             self._failed[pod_id] = now_ns = NEVER if self._clock is None else self._clock.now()
             # A Raft follower never collects its reports, so expired ones are dropped here.
-            while now_ns - self._failed[oldest := next(iter(self._failed))] > FRESH_NS:
+            while now_ns - self._failed[oldest := next(iter(self._failed))] > REPORT_TTL_NS:
                 del self._failed[oldest]
 
     def report_heartbeat(self, node_id: str) -> None:
@@ -93,9 +93,9 @@ class ReportedHealth:
         """
         with self._lock:
             reported, self._failed = self._failed, {}
-        failed = {pod_id: at_ns for pod_id, at_ns in reported.items() if now_ns - at_ns <= FRESH_NS}
+        failed = {pod_id: at_ns for pod_id, at_ns in reported.items() if now_ns - at_ns <= REPORT_TTL_NS}
         # Do not iterate over `running` without a report, because it may build its pods lazily.
-        return {pod.pod_id for pod in running if _began(pod) <= failed.get(pod.pod_id, -1)} if failed else ()
+        return {pod.pod_id for pod in running if _last_restart_ns(pod) <= failed.get(pod.pod_id, -1)} if failed else ()
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
         """Collect the heartbeats since the last call, including automatic ones.
@@ -117,7 +117,7 @@ class ReportedHealth:
         return heard.intersection(node.node_id for node in nodes)
 
 
-def _began(pod: Pod) -> int:
+def _last_restart_ns(pod: Pod) -> int:
     """Return the time of the pod's last restart, or 0 if it has not restarted."""
     return 0 if pod.last_restart is None else to_ns(pod.last_restart)
 
@@ -181,7 +181,7 @@ class FaultModel:
             The IDs of the failed pods.
         """
         with self._lock:
-            chance = _chance(self._pods_asked_ns, now_ns, self._pod_mtbf_s)
+            chance = _failure_probability(self._pods_asked_ns, now_ns, self._pod_mtbf_s)
             self._pods_asked_ns = now_ns
             if math.isinf(self._pod_mtbf_s):
                 return ()
@@ -204,7 +204,7 @@ class FaultModel:
             The IDs of the nodes that sent a heartbeat.
         """
         with self._lock:
-            chance = _chance(self._nodes_asked_ns, now_ns, self._node_mtbf_s)
+            chance = _failure_probability(self._nodes_asked_ns, now_ns, self._node_mtbf_s)
             self._nodes_asked_ns = now_ns
             draws = self._node_dice.random(len(nodes))
             for node, draw in zip(nodes, draws, strict=True):
@@ -213,7 +213,7 @@ class FaultModel:
             return {node.node_id for node in nodes if now_ns >= self._silent_until_ns.get(node.node_id, 0)}
 
 
-def _chance(before_ns: int | None, now_ns: int, mean_s: float) -> float:
+def _failure_probability(before_ns: int | None, now_ns: int, mean_s: float) -> float:
     """Return the probability of a failure between two times: 1 - exp(-elapsed / mean)."""
     if before_ns is None:
         return 0.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from k8slab.domain.models import Node
-from k8slab.infrastructure.entity_view import EntityWindow
+from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
 
 
@@ -26,7 +26,7 @@ class InMemoryNodeRepository:
 
     def __init__(self, state: ClusterState | None = None) -> None:
         self.state = state if state is not None else ClusterState()
-        self._window = EntityWindow(self.state)
+        self._window = EntityView(self.state)
 
     def save_node(self, node: Node) -> None:
         """Add or update a node.
@@ -42,7 +42,7 @@ class InMemoryNodeRepository:
         InputError
             If an amount is not a number.
         """
-        self._window.save_node(node, self._window.says_usage(node))
+        self._window.save_node(node, self._window.usage_changed(node))
 
     def get_node(self, node_id: str) -> Node | None:
         """Look up a node.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from k8slab.domain.models import Pod, PodPhase
-from k8slab.infrastructure.entity_view import EntityWindow
+from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
 
 
@@ -26,7 +26,7 @@ class InMemoryPodRepository:
 
     def __init__(self, state: ClusterState | None = None) -> None:
         self.state = state if state is not None else ClusterState()
-        self._window = EntityWindow(self.state)
+        self._window = EntityView(self.state)
 
     def save_pod(self, pod: Pod) -> None:
         """Add or update a pod.

@@ -8,19 +8,19 @@ from collections.abc import Callable
 
 import numpy as np
 
-from k8slab.domain.raft import Envelope, LinePort, NetworkPort
+from k8slab.domain.raft import ConnectionPort, Envelope, NetworkPort
 from k8slab.domain.raft.errors import ForeignMessage, MemberStopped
 from k8slab.errors import InputError
 
 
-class _Line(LinePort):
+class _Connection(ConnectionPort):
     """A member's connection, which is valid until another member joins under the same name.
 
     `peers` maps each name to the connection last heard from. Messages go only to that connection.
     """
 
     def __init__(self, network: LocalNetwork, member: str, receive: Callable[[Envelope], None]) -> None:
-        self.heard: dict[str, _Line] = {}
+        self.peers: dict[str, _Connection] = {}
         self.receive = receive
         self._network, self._member = network, member
 
@@ -67,12 +67,12 @@ class LocalNetwork(NetworkPort):
             raise InputError(f"loss={loss!r}: expected a probability from 0 to 1")
         self._loss = loss
         self._dice = np.random.default_rng(seed)
-        self._members: dict[str, _Line] = {}
+        self._members: dict[str, _Connection] = {}
         self._apart: set[str] = set()
-        self._mail: deque[tuple[_Line | None, Envelope]] = deque()
+        self._mail: deque[tuple[_Connection | None, Envelope]] = deque()
         self._delivering = threading.Lock()
 
-    def join(self, member: str, receive: Callable[[Envelope], None]) -> LinePort:
+    def join(self, member: str, receive: Callable[[Envelope], None]) -> ConnectionPort:
         """Connect a member, replacing any member with the same name.
 
         Messages from the replaced member are dropped. Its peers reach the new member only after they have heard from
@@ -90,10 +90,10 @@ class LocalNetwork(NetworkPort):
         LinePort
             The member's connection.
         """
-        line = self._members[member] = _Line(self, member, receive)
+        line = self._members[member] = _Connection(self, member, receive)
         return line
 
-    def has(self, member: str, line: LinePort) -> bool:
+    def has(self, member: str, line: ConnectionPort) -> bool:
         """Check whether a connection is still current.
 
         Parameters
@@ -122,7 +122,7 @@ class LocalNetwork(NetworkPort):
         """
         self._members.pop(member, None)
         for line in list(self._members.values()):
-            line.heard.pop(member, None)
+            line.peers.pop(member, None)
 
     def cut(self, member: str) -> None:
         """Partition a member from all others until `heal` is called.
@@ -155,19 +155,19 @@ class LocalNetwork(NetworkPort):
             finally:
                 self._delivering.release()
 
-    def _deliver(self, sender: _Line | None, envelope: Envelope) -> None:
+    def _deliver(self, sender: _Connection | None, envelope: Envelope) -> None:
         message = envelope.message
         receiver = self._members.get(message.target)
         if receiver is None or message.source in self._apart or message.target in self._apart:
             return
         if sender is not self._members.get(message.source):
             return  # the sender has been replaced
-        if sender is not None and sender.heard.get(message.target, receiver) is not receiver:
+        if sender is not None and sender.peers.get(message.target, receiver) is not receiver:
             return  # the message is for the receiver's predecessor
         if self._loss and self._dice.random() < self._loss:
             return
         if sender is not None:
-            receiver.heard[message.source] = sender
+            receiver.peers[message.source] = sender
         try:
             receiver.receive(envelope)
         except (ForeignMessage, MemberStopped):

@@ -15,7 +15,7 @@ from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.state import ClusterState
 
 # Rows are allocated in log order, so a row identifies the same node or pod on every member.
-STATE_VERBS: Final = (
+STATE_MUTATIONS: Final = (
     "add_nodes", "add_pods", "arrive", "bind", "finish", "nominate", "remove_node", "remove_pods", "restart",
     "set_foreign", "set_leaving", "set_node_state", "set_objects", "set_phase", "set_ready", "unbind", "update_node",
     "update_pod",
@@ -28,22 +28,22 @@ class ReplicatedState(ClusterState):
     def __init__(self, intents: IntentPort, schema: ResourceSchema | None = None) -> None:
         super().__init__(schema, clock=intents)
         self._intents = intents
-        for verb in STATE_VERBS:
-            intents.register(verb, partial(getattr(ClusterState, verb), self))
-        own = {"_clock", "_intents", "lock", "schema"}
-        replicate(self, "state", intents, memory=sorted(vars(self).keys() - own))
+        for mutation in STATE_MUTATIONS:
+            intents.register(mutation, partial(getattr(ClusterState, mutation), self))
+        local_fields = {"_clock", "_intents", "lock", "schema"}
+        replicate(self, "state", intents, memory=sorted(vars(self).keys() - local_fields))
 
 
-def _decided(verb: str) -> Callable[..., Any]:
-    @wraps(getattr(ClusterState, verb))
-    def decide(state: ReplicatedState, *arguments: Any, **named: Any) -> Any:
-        return state._intents.decide(verb, *arguments, **named)
+def _replicated_method(mutation: str) -> Callable[..., Any]:
+    @wraps(getattr(ClusterState, mutation))
+    def decide(state: ReplicatedState, *arguments: Any, **keywords: Any) -> Any:
+        return state._intents.decide(mutation, *arguments, **keywords)
 
     return decide
 
 
-for _verb in STATE_VERBS:
-    setattr(ReplicatedState, _verb, _decided(_verb))
+for _verb in STATE_MUTATIONS:
+    setattr(ReplicatedState, _verb, _replicated_method(_verb))
 
 
 class ReplicatedPods(InMemoryPodRepository):
@@ -52,12 +52,12 @@ class ReplicatedPods(InMemoryPodRepository):
     def __init__(self, state: ReplicatedState, intents: IntentPort) -> None:
         super().__init__(state)
         self._intents = intents
-        for verb, act in (
+        for mutation, handler in (
             ("save_pod", super().save_pod),
             ("delete_pod", super().delete_pod),
             ("update_pod_phase", super().update_pod_phase),
         ):
-            intents.register(verb, act)
+            intents.register(mutation, handler)
         records = self._window.records
         replicate(records, "records", intents, memory=vars(records))
 
@@ -86,7 +86,7 @@ class ReplicatedNodes(InMemoryNodeRepository):
 
     def save_node(self, node: Node) -> None:
         """Save the node on all members."""
-        self._intents.decide("save_node", node, self._window.says_usage(node))
+        self._intents.decide("save_node", node, self._window.usage_changed(node))
 
     def update_node_resources(self, node_id: str, cpu_used: float, memory_used: float) -> None:
         """Set only the usage, on all members."""

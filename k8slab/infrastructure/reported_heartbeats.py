@@ -14,7 +14,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, HealthSourcePort, NodeRepositoryPort
 
 # The period at which the node lifecycle controller checks its nodes.
-LOOK_NS: Final = 5 * SECOND_NS
+POLL_NS: Final = 5 * SECOND_NS
 _UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 
 
@@ -31,13 +31,13 @@ class ReportedHeartbeats:
         health: HealthSourcePort,
         detector: FailureDetector,
         start_ns: int,
-        look_ns: int = LOOK_NS,
+        poll_ns: int = POLL_NS,
     ) -> None:
         self._state = state
         self._nodes = nodes
         self._health = health
         self._detector = detector
-        self._look_ns = look_ns
+        self._poll_ns = poll_ns
         self._next_ns = start_ns
         self._arrivals: dict[int, list[int]] = {}
         self._deadline: dict[int, int] = {}
@@ -49,24 +49,24 @@ class ReportedHeartbeats:
 
     def take(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.bool_]]:
         """Poll now. Return the rows of the nodes whose status changed, and whether each is now suspected."""
-        self._next_ns = (now_ns // self._look_ns + 1) * self._look_ns
+        self._next_ns = (now_ns // self._poll_ns + 1) * self._poll_ns
         nodes = self._nodes.list_nodes()
         heard = set(self._health.heard_from(nodes, now_ns))
         changed = []
         known = {self._state.node_row(node.node_id): node.node_id for node in nodes}
         for row, node_id in sorted(known.items()):
             if node_id in heard or row not in self._arrivals:
-                self._hear(row, now_ns)
+                self._record_heartbeat(row, now_ns)
             suspected = now_ns >= self._deadline[row]
             if suspected != (row in self._suspected):
                 changed.append((row, suspected))
         for row in self._arrivals.keys() - known.keys():
             del self._arrivals[row], self._deadline[row]
         self._suspected = {row for row in known if now_ns >= self._deadline[row]}
-        rows, suspected_now = [row for row, _ in changed], [on for _, on in changed]
+        rows, suspected_now = [row for row, _ in changed], [flag for _, flag in changed]
         return np.array(rows, dtype=np.int64), np.array(suspected_now, dtype=np.bool_)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Reset after a leader change: treat every node as just heard from, except nodes in the Unknown state.
 
         A newly elected node lifecycle controller does the same, because it has not observed any leases.
@@ -76,7 +76,7 @@ class ReportedHeartbeats:
         self._arrivals, self._deadline = {row: [] for row in unknown}, dict.fromkeys(unknown, 0)
         self._suspected = set(unknown)
 
-    def _hear(self, row: int, now_ns: int) -> None:
+    def _record_heartbeat(self, row: int, now_ns: int) -> None:
         arrivals = self._arrivals.setdefault(row, [])
         if not arrivals or arrivals[-1] != now_ns:
             arrivals[:] = [*arrivals, now_ns][-self._detector.memory :]

@@ -19,7 +19,7 @@ from k8slab.infrastructure.recent_reports import RecentReports
 from k8slab.units import cores_to_milli, mib_to_bytes
 
 # A report expires after this time, and the pod or metric then has no sample.
-FRESH_NS: Final = 60 * SECOND_NS
+REPORT_TTL_NS: Final = 60 * SECOND_NS
 
 
 class ReportedMetrics:
@@ -41,8 +41,8 @@ class ReportedMetrics:
         self._state = state
         self._clock = clock
         self._lock = threading.Lock()
-        self._used: RecentReports[dict[str, int]] = RecentReports(FRESH_NS)
-        self._values: RecentReports[int] = RecentReports(FRESH_NS)
+        self._used: RecentReports[dict[str, int]] = RecentReports(REPORT_TTL_NS)
+        self._values: RecentReports[int] = RecentReports(REPORT_TTL_NS)
 
     def report_usage(self, pod_id: str, cpu: float, memory: float) -> None:
         """Report the current usage of a pod.
@@ -85,11 +85,11 @@ class ReportedMetrics:
         used = np.zeros((len(resources), len(pod_rows)), dtype=np.int64)
         taken_ns = np.full(len(pod_rows), NEVER)
         with self._lock:
-            for place, row in enumerate(pod_rows.tolist()):
-                told = self._used.get(self._state.pod_name(row), now_ns)
-                if told is not None:
-                    used[:, place] = [told[0].get(name, 0) for name in names]
-                    taken_ns[place] = told[1]
+            for index, row in enumerate(pod_rows.tolist()):
+                report = self._used.get(self._state.pod_name(row), now_ns)
+                if report is not None:
+                    used[:, index] = [report[0].get(name, 0) for name in names]
+                    taken_ns[index] = report[1]
         return used, taken_ns
 
     def containers(self, container: str, pod_rows: Ints, resource: int, now_ns: int) -> tuple[Ints, Ints, Ints]:
@@ -102,12 +102,12 @@ class ReportedMetrics:
 
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
         with self._lock:
-            told = self._values.get(name, now_ns)
-        if told is None:
+            report = self._values.get(name, now_ns)
+        if report is None:
             from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 
             raise MetricUnavailable("no_value", f"metric {name!r} was not reported in the last minute")
-        return (told[0],)
+        return (report[0],)
 
     def steady_until_ns(self, now_ns: int) -> int:
         # A report can arrive at any time, even for a new metric.

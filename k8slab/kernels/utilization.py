@@ -119,10 +119,10 @@ def window_means(
                 steps[g, last, r] -= requests[p, r]
     for g in range(means.shape[0]):
         for r in range(means.shape[2]):
-            throughout = np.int64(0)
+            full_window_sum = np.int64(0)
             for w in range(windows):
-                throughout += steps[g, w, r]
-                means[g, w, r] = throughout + means[g, w, r] / (edges_ns[w + 1] - edges_ns[w])
+                full_window_sum += steps[g, w, r]
+                means[g, w, r] = full_window_sum + means[g, w, r] / (edges_ns[w + 1] - edges_ns[w])
 
 
 @kernel
@@ -134,8 +134,8 @@ def utilization(requested: Array, allocatable: Array, percent: Array) -> None:
     """
     for r in range(requested.shape[0]):
         for i in range(requested.shape[1]):
-            have = allocatable[r, i]
-            percent[r, i] = 100.0 * requested[r, i] / have if have > 0 else np.nan
+            capacity = allocatable[r, i]
+            percent[r, i] = 100.0 * requested[r, i] / capacity if capacity > 0 else np.nan
 
 
 @kernel
@@ -158,7 +158,7 @@ def dominant_and_spread(percent: Array, dominant: Array, spread: Array) -> None:
 
 
 @kernel
-def quantiles(values: Array, at_percent: Array, found: Array) -> None:
+def quantiles(values: Array, at_percent: Array, result: Array) -> None:
     """Compute nearest-rank quantiles: the smallest value with the given share of values at or below it.
 
     values     : float64[N]  NaN is ignored
@@ -167,10 +167,10 @@ def quantiles(values: Array, at_percent: Array, found: Array) -> None:
 
     There is no interpolation. Integer percentages are exact.
     """
-    kept = np.sort(values[~np.isnan(values)])
+    ordered = np.sort(values[~np.isnan(values)])
     for q in range(at_percent.shape[0]):
-        rank = int(np.ceil(at_percent[q] * kept.shape[0] / 100.0))
-        found[q] = kept[max(rank, 1) - 1] if kept.shape[0] > 0 else np.nan
+        rank = int(np.ceil(at_percent[q] * ordered.shape[0] / 100.0))
+        result[q] = ordered[max(rank, 1) - 1] if ordered.shape[0] > 0 else np.nan
 
 
 @kernel
@@ -185,15 +185,15 @@ def multiply_divide(a: np.int64, b: np.int64, c: np.int64) -> np.int64:
         return a * b // c
     if a // c > limit // b:
         return limit
-    quotient, rest, part = np.int64(0), np.int64(0), a % c
+    quotient, remainder, part = np.int64(0), np.int64(0), a % c
     for bit in range(61, -1, -1):
-        quotient, rest = 2 * quotient, 2 * rest
-        if rest >= c:
-            quotient, rest = quotient + 1, rest - c
+        quotient, remainder = 2 * quotient, 2 * remainder
+        if remainder >= c:
+            quotient, remainder = quotient + 1, remainder - c
         if (b >> bit) & 1:
-            rest += part
-            if rest >= c:
-                quotient, rest = quotient + 1, rest - c
+            remainder += part
+            if remainder >= c:
+                quotient, remainder = quotient + 1, remainder - c
     return (a // c) * b + quotient
 
 

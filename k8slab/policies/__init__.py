@@ -40,7 +40,7 @@ __getattr__ = lazy_getattr(__name__)
 
 _FIT: Final = plugins.NodeResourcesFit()
 _SPREAD: Final = plugins.PodTopologySpread()
-_NEAR: Final = plugins.InterPodAffinity()
+_POD_AFFINITY: Final = plugins.InterPodAffinity()
 # kube-scheduler's default filters, in its order.
 FILTERS: Final = (
     plugins.NodeUnschedulable(),
@@ -50,7 +50,7 @@ FILTERS: Final = (
     plugins.NodePorts(),
     _FIT,
     _SPREAD,
-    _NEAR,
+    _POD_AFFINITY,
 )
 Weights = Mapping[str, int] | None
 
@@ -60,74 +60,74 @@ def _kube_default(resources: Weights = None) -> Policy:
         (plugins.TaintToleration(), 3),
         (plugins.NodeAffinity(), 2),
         (_SPREAD, 2),
-        (_NEAR, 2),
+        (_POD_AFFINITY, 2),
         (plugins.NodeResourcesFit(plugins.LeastAllocated(resources)), 1),
         (plugins.BalancedAllocation(resources), 1),
         (plugins.ImageLocality(), 1),
     )
-    made = _make("kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores)
-    return replace(made, post_filter=DefaultPreemption())
+    base = _with_default_filters("kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores)
+    return replace(base, post_filter=DefaultPreemption())
 
 
-def _single(name: str, summary: str, plugin: Callable[..., Any]) -> Callable[..., Policy]:
+def _single_score_factory(name: str, summary: str, plugin: Callable[..., Any]) -> Callable[..., Policy]:
     def make(resources: Weights = None) -> Policy:
-        return _make(name, summary, ((plugin(resources), 1),))
+        return _with_default_filters(name, summary, ((plugin(resources), 1),))
 
     return make
 
 
-def _ratio(
+def _requested_to_capacity(
     resources: Weights = None, shape: Iterable[tuple[int, int]] = plugins.RequestedToCapacityRatio.shape
 ) -> Policy:
     plugin = plugins.RequestedToCapacityRatio(resources, tuple(shape))
     summary = "Piecewise linear score of utilization; by default highest near 70 %."
-    return _make("requested-to-capacity", summary, ((plugin, 1),))
+    return _with_default_filters("requested-to-capacity", summary, ((plugin, 1),))
 
 
-def _make(name: str, summary: str, scores: tuple[tuple[Any, float], ...]) -> Policy:
+def _with_default_filters(name: str, summary: str, scores: tuple[tuple[Any, float], ...]) -> Policy:
     ties: Ties = "random" if name in ("kube-default", "random") else "lowest"
     return Policy(name, summary, FILTERS, scores, ties)
 
 
-_SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
+_BUILT_IN: Final[dict[str, Callable[..., Policy]]] = {
     "kube-default": _kube_default,
-    "least-allocated": _single(
+    "least-allocated": _single_score_factory(
         "least-allocated", "Spreads: highest share of free CPU and memory.", plugins.LeastAllocated
     ),
-    "most-allocated": _single(
+    "most-allocated": _single_score_factory(
         "most-allocated", "Packs: highest share of allocated CPU and memory.", plugins.MostAllocated
     ),
-    "requested-to-capacity": _ratio,
-    "balanced": _single(
+    "requested-to-capacity": _requested_to_capacity,
+    "balanced": _single_score_factory(
         "balanced", "Balances each node's CPU and memory utilization.", plugins.BalancedAllocation
     ),
-    "best-fit": _single(
+    "best-fit": _single_score_factory(
         "best-fit", "Packs: least remaining capacity, normalized by the largest node.", plugins.BestFit
     ),
-    "worst-fit": _single(
+    "worst-fit": _single_score_factory(
         "worst-fit", "Spreads: most remaining capacity, normalized by the largest node.", plugins.WorstFit
     ),
-    "first-fit": lambda: _make("first-fit", "The first feasible node.", ()),
-    "dot-product": _single(
+    "first-fit": lambda: _with_default_filters("first-fit", "The first feasible node.", ()),
+    "dot-product": _single_score_factory(
         "dot-product", "Tetris: best alignment of free resources with the pod's request.", plugins.DotProduct
     ),
-    "random": lambda: _make("random", "A feasible node chosen uniformly at random.", ()),
+    "random": lambda: _with_default_filters("random", "A feasible node chosen uniformly at random.", ()),
 }
 
 
-def _gpu(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Policy]:
+def _gpu_factory(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Policy]:
     """Return a factory for a policy of the FGD study, which tracks GPU devices and has at most one score."""
 
     def make(
         typical: Any = None, largest_cpu_milli: int | None = None, largest_gpus: int | None = None
     ) -> Policy:
-        counted = None
+        shape_counts = None
         if typical is not None:
             from k8slab.policies.gpu_shapes import counted_shapes
 
-            counted = counted_shapes(typical)
+            shape_counts = counted_shapes(typical)
         devices = plugins.GpuDevices.for_score(
-            next(iter(scores), None), typical=counted, largest_cpu_milli=largest_cpu_milli, largest_gpus=largest_gpus
+            next(iter(scores), None), typical=shape_counts, largest_cpu_milli=largest_cpu_milli, largest_gpus=largest_gpus
         )
         weighted = tuple((score, 1.0) for score in scores)
         return Policy(name, summary, (*FILTERS, devices), weighted, "lowest" if scores else "random")
@@ -137,21 +137,21 @@ def _gpu(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Po
 
 # From the study "Beware of Fragmentation". These policies are meaningless on clusters without GPUs, so `policy_names`
 # omits them.
-_GPU_SHIPPED: Final[dict[str, Callable[..., Policy]]] = {
-    "fgd": _gpu("fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()),
-    "fgd-best-fit": _gpu(
+_BUILT_IN_GPU: Final[dict[str, Callable[..., Policy]]] = {
+    "fgd": _gpu_factory("fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()),
+    "fgd-best-fit": _gpu_factory(
         "fgd-best-fit", "Least remaining CPU and GPU, normalized by the largest node.", plugins.GpuBestFit()
     ),
-    "fgd-dot-product": _gpu(
+    "fgd-dot-product": _gpu_factory(
         "fgd-dot-product", "Smallest dot product of free and requested CPU and GPU.", plugins.GpuDotProduct()
     ),
-    "fgd-gpu-packing": _gpu(
+    "fgd-gpu-packing": _gpu_factory(
         "fgd-gpu-packing", "Prefers used GPUs, then used nodes, then idle nodes.", plugins.GpuPacking()
     ),
-    "fgd-gpu-clustering": _gpu(
+    "fgd-gpu-clustering": _gpu_factory(
         "fgd-gpu-clustering", "Co-locates pods with the same kind of GPU request.", plugins.GpuClustering()
     ),
-    "fgd-random": _gpu("fgd-random", "A feasible node and GPU chosen at random."),
+    "fgd-random": _gpu_factory("fgd-random", "A feasible node and GPU chosen at random."),
 }
 
 
@@ -163,7 +163,7 @@ def policy_names() -> tuple[str, ...]:
     tuple of str
         Names for `policy`. `gpu_policy_names` lists the policies for GPU clusters.
     """
-    return tuple(_SHIPPED)
+    return tuple(_BUILT_IN)
 
 
 def gpu_policy_names() -> tuple[str, ...]:
@@ -174,7 +174,7 @@ def gpu_policy_names() -> tuple[str, ...]:
     tuple of str
         Names for `policy`.
     """
-    return tuple(_GPU_SHIPPED)
+    return tuple(_BUILT_IN_GPU)
 
 
 def policy(name: str, **arguments: Any) -> Policy:
@@ -210,14 +210,14 @@ def policy(name: str, **arguments: Any) -> Policy:
     >>> policy("best-fit").scores
     ((BestFit(resources=None), 1),)
     """
-    known_names = {**_SHIPPED, **_GPU_SHIPPED}
-    if name not in known_names:
-        raise UnknownName("policy", name, known_names)
-    make = known_names[name]
-    known = tuple(inspect.signature(make).parameters)
+    factories = {**_BUILT_IN, **_BUILT_IN_GPU}
+    if name not in factories:
+        raise UnknownName("policy", name, factories)
+    make = factories[name]
+    parameters = tuple(inspect.signature(make).parameters)
     for argument in arguments:
-        if argument not in known:
-            raise InputError(f"policy {name!r} takes {', '.join(known) or 'no arguments'}, not {argument!r}")
+        if argument not in parameters:
+            raise InputError(f"policy {name!r} takes {', '.join(parameters) or 'no arguments'}, not {argument!r}")
     return make(**arguments)
 
 
@@ -235,7 +235,7 @@ def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
     -------
     bool
     """
-    if text in _SHIPPED or text in _GPU_SHIPPED:
+    if text in _BUILT_IN or text in _BUILT_IN_GPU:
         return False
     suffixes = (".yaml", ".yml", ".json", ".gz")
     return "/" in text or text.lower().endswith(suffixes) or isfile(FilePath(folder or "", text))

@@ -15,27 +15,27 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import (
-    MOST_DEVICES,
+    MAX_DEVICES,
+    MILLI_PER_GPU,
     SLICE_LABEL,
     SLICING_LABEL,
     SPEC_LABEL,
-    WHOLE,
-    asked_units,
-    counts_devices,
+    device_requests,
+    has_device_resources,
     milli_units,
 )
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import UnknownName
-from k8slab.policies.filtering import Filtering
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, GpuModelFit, NodeResourcesFit
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 GpuModel = Literal["devices", "pooled"]
 GPU_MODELS: Final[tuple[GpuModel, ...]] = ("devices", "pooled")
 
 
-class Pods(Protocol):
+class PodsLike(Protocol):
     """The columns that `Workload` and `PodColumns` have in common."""
 
     @property
@@ -46,7 +46,7 @@ class Pods(Protocol):
     def labels(self) -> Mapping[str, Codes[str]]: ...
 
 
-class Nodes(Protocol):
+class ClusterLike(Protocol):
     """The parts of a `Cluster` that decide which constraints apply."""
 
     @property
@@ -56,9 +56,9 @@ class Nodes(Protocol):
     @property
     def labels(self) -> Mapping[str, Codes[str]]: ...
     @property
-    def bound(self) -> Pods | None: ...
+    def bound(self) -> PodsLike | None: ...
     @property
-    def nominated(self) -> Pods | None: ...
+    def nominated(self) -> PodsLike | None: ...
 
 
 class GpuConstraints(NamedTuple):
@@ -68,17 +68,17 @@ class GpuConstraints(NamedTuple):
     models: bool
 
     @classmethod
-    def of(cls, node_labels: Mapping[str, Codes[str]], pod_sets: Iterable[Pods | None]) -> GpuConstraints:
+    def from_pods(cls, node_labels: Mapping[str, Codes[str]], pod_sets: Iterable[PodsLike | None]) -> GpuConstraints:
         """Find the constraints of these pods on nodes with these labels."""
         sharing = models = False
         for pods in pod_sets:
-            if pods is None or not counts_devices(pods.schema.names):
+            if pods is None or not has_device_resources(pods.schema.names):
                 continue
-            asks, milli = asked_units(pods.schema.names, pods.requests) > 0, _milli(pods)
+            requests_gpu, milli = device_requests(pods.schema.names, pods.requests) > 0, _milli(pods)
             sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
-            sharing |= bool((asks & (sliced | (milli == 0) | (milli % WHOLE > 0))).any())
+            sharing |= bool((requests_gpu & (sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0))).any())
             if (specs := pods.labels.get(SPEC_LABEL)) is not None:
-                models |= bool(np.array([*map(bool, specs.values), False])[specs.codes[asks]].any())
+                models |= bool(np.array([*map(bool, specs.values), False])[specs.codes[requests_gpu]].any())
         return cls(sharing, models)
 
     def applied_to(self, policy: Policy) -> Policy:
@@ -103,7 +103,7 @@ def check_gpu_model(name: object) -> GpuModel:
     return "pooled" if name == "pooled" else "devices"
 
 
-def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: Nodes, *workloads: Pods) -> Policy:
+def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: ClusterLike, *workloads: PodsLike) -> Policy:
     """Return the policy with the filters that the cluster and the workloads need."""
     return policy if gpu_model == "pooled" else _constraints(cluster, *workloads).applied_to(policy)
 
@@ -121,29 +121,29 @@ def gpu_filters(policy: Policy) -> list[Filter]:
 def gpu_feasible(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> Mask:
     """Return which nodes, bool[N], pass a policy's GPU filters for the first of `pods`."""
     filters = gpu_filters(policy)
-    return Filtering.of(filters, Decision.on(Snapshot(nodes, pods, filters), 0)).feasible
+    return FilterResult.compute(filters, Decision.on(SchedulingSnapshot(nodes, pods, filters), 0)).feasible
 
 
-def gpu_model_matters(cluster: Nodes, workload: Pods) -> bool:
+def gpu_model_matters(cluster: ClusterLike, workload: PodsLike) -> bool:
     """Return whether the "devices" and "pooled" models can give different results for this input."""
     return any(_constraints(cluster, workload))
 
 
-def suits_fgd(cluster: Nodes, workload: Pods) -> bool:
+def suits_fgd(cluster: ClusterLike, workload: PodsLike) -> bool:
     """Return whether the workload shares GPUs, and the FGD policies accept its requests and the cluster."""
-    gpus = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // WHOLE
+    gpus = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // MILLI_PER_GPU
     requests = [_milli(pods) for pods in (workload, cluster.bound, cluster.nominated) if pods is not None]
     return bool(
-        0 < gpus <= MOST_DEVICES
-        and (requests[0] % WHOLE).any()
-        and np.array_equal(requests[0], asked_units(workload.schema.names, workload.requests))
-        and not any((milli[milli > WHOLE] % WHOLE).any() for milli in requests)
+        0 < gpus <= MAX_DEVICES
+        and (requests[0] % MILLI_PER_GPU).any()
+        and np.array_equal(requests[0], device_requests(workload.schema.names, workload.requests))
+        and not any((milli[milli > MILLI_PER_GPU] % MILLI_PER_GPU).any() for milli in requests)
     )
 
 
-def _constraints(cluster: Nodes, *workloads: Pods) -> GpuConstraints:
-    return GpuConstraints.of(cluster.labels, (*workloads, cluster.bound, cluster.nominated))
+def _constraints(cluster: ClusterLike, *workloads: PodsLike) -> GpuConstraints:
+    return GpuConstraints.from_pods(cluster.labels, (*workloads, cluster.bound, cluster.nominated))
 
 
-def _milli(pods: Pods) -> Ints:
+def _milli(pods: PodsLike) -> Ints:
     return pods.requests @ milli_units(pods.schema.names)

@@ -9,9 +9,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Mask
-from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Refusal, asks
+from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Refusal, call_optional
 
-Told = tuple[tuple[int, Refusal], ...]
+Rejections = tuple[tuple[int, Refusal], ...]
 
 
 @dataclass(frozen=True, eq=False)
@@ -30,13 +30,13 @@ class PreFilter:
     outside: Mask
 
     @property
-    def told(self) -> str:
+    def message(self) -> str:
         """The reason that is reported for the excluded nodes."""
         return self.reason or f"node(s) didn't satisfy plugin(s) [{self.plugin}]"
 
 
 @dataclass(frozen=True, eq=False)
-class Filtering:
+class FilterResult:
     """The result of all filters on all nodes.
 
     prefilter   : the PreFilter result, or None if no plugin restricted the nodes
@@ -47,8 +47,8 @@ class Filtering:
     """
 
     prefilter: PreFilter | None
-    refusals: Told
-    refused_by: npt.NDArray[np.int8]
+    rejections: Rejections
+    rejected_by: npt.NDArray[np.int8]
     code: npt.NDArray[np.int8]
     active: tuple[int, ...]
 
@@ -58,87 +58,87 @@ class Filtering:
         return np.asarray(self.code == 0)
 
     @classmethod
-    def of(cls, filters: Sequence[Filter], decision: Decision) -> Filtering:
+    def compute(cls, filters: Sequence[Filter], decision: Decision) -> FilterResult:
         """Run all filters on all nodes of the decision's snapshot."""
         nodes = decision.nodes
         # Evaluated once: adding nominated pods or removing victims does not reactivate a filter that skips the pod.
-        active = tuple(i for i, item in enumerate(filters) if not asks(item, "skips", decision))
-        prefilter = _narrowed(filters, decision)
-        refusals = refused(filters, active, decision)
+        active = tuple(i for i, item in enumerate(filters) if not call_optional(item, "skips", decision))
+        prefilter = _run_prefilters(filters, decision)
+        rejections = run_filters(filters, active, decision)
         for node in decision.snapshot.nominating_nodes(decision.pod):
-            refusals = _with_nominated(filters, active, decision, node, refusals)
-        refused_by, code = _first(refusals, len(nodes))
+            rejections = _with_nominated(filters, active, decision, node, rejections)
+        rejected_by, code = _first_failures(rejections, len(nodes))
         outside = ~nodes.alive if prefilter is None else prefilter.outside | ~nodes.alive
-        refused_by[outside] = -1
+        rejected_by[outside] = -1
         code[outside] = UNRESOLVABLE
-        return cls(prefilter, refusals, refused_by, code, active)
+        return cls(prefilter, rejections, rejected_by, code, active)
 
 
-def fit_message(available: int, nodes: int, told: Iterable[str]) -> str:
+def fit_message(available: int, nodes: int, messages: Iterable[str]) -> str:
     """Format kube-scheduler's message about how many nodes are feasible and why the others are not.
 
     >>> fit_message(0, 15, ["12 Too many pods", "3 Insufficient cpu"])
     '0/15 nodes are available: 12 Too many pods, 3 Insufficient cpu.'
     """
-    reasons = ", ".join(told)
+    reasons = ", ".join(messages)
     return f"{available}/{nodes} nodes are available{': ' if reasons else ''}{reasons}."
 
 
-def refused(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Told:
+def run_filters(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:
     """Return the rejections of the active filters for the decision's nodes."""
-    return tuple((index, refusal) for index in active for refusal in filters[index].refuse(decision))
+    return tuple((index, rejection) for index in active for rejection in filters[index].refuse(decision))
 
 
-def refused_one(filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int) -> Told:
+def filter_node(filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int) -> Rejections:
     """Return one node's rejections, first with its nominated pods and then without; () if it is feasible."""
-    others = decision.snapshot.nominated_to(node_row, decision.pod)
+    nominees = decision.snapshot.nominated_to(node_row, decision.pod)
     with decision.snapshot.trial(node_row) as trial:
-        for other in others:
+        for other in nominees:
             trial.add(decision.snapshot.nominated, other)
-        told = _one(filters, active, decision)
-    return told or (_one(filters, active, decision) if others else ())
+        node_rejections = _first_rejections(filters, active, decision)
+    return node_rejections or (_first_rejections(filters, active, decision) if nominees else ())
 
 
-def _one(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Told:
+def _first_rejections(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:
     decision = replace(decision)  # a copy drops the totals that were cached before the node changed
     for index in active:
-        told = tuple((index, refusal) for refusal in filters[index].refuse(decision) if refusal.nodes[0])
-        if told:
-            return told
+        node_rejections = tuple((index, rejection) for rejection in filters[index].refuse(decision) if rejection.nodes[0])
+        if node_rejections:
+            return node_rejections
     return ()
 
 
 def _with_nominated(
-    filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int, refusals: Told
-) -> Told:
+    filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int, rejections: Rejections
+) -> Rejections:
     """Return the rejections, with one node evaluated again with its nominated pods added."""
-    told = refused_one(filters, active, decision.only(node_row), node_row)
-    here = np.arange(len(decision.nodes)) == node_row
-    elsewhere = tuple((index, replace(refusal, nodes=refusal.nodes & ~here)) for index, refusal in refusals)
-    only_here = tuple((index, replace(refusal, nodes=here, final=_is_final(refusal))) for index, refusal in told)
+    node_rejections = filter_node(filters, active, decision.only(node_row), node_row)
+    this_node = np.arange(len(decision.nodes)) == node_row
+    elsewhere = tuple((index, replace(rejection, nodes=rejection.nodes & ~this_node)) for index, rejection in rejections)
+    only_here = tuple((index, replace(rejection, nodes=this_node, final=_is_final(rejection))) for index, rejection in node_rejections)
     return (*elsewhere, *only_here)
 
 
-def _is_final(refusal: Refusal) -> bool:
-    return bool(np.asarray(refusal.final).any())
+def _is_final(rejection: Refusal) -> bool:
+    return bool(np.asarray(rejection.final).any())
 
 
-def _first(refusals: Told, count: int) -> tuple[npt.NDArray[np.int8], npt.NDArray[np.int8]]:
+def _first_failures(rejections: Rejections, count: int) -> tuple[npt.NDArray[np.int8], npt.NDArray[np.int8]]:
     """Return the first filter that rejected each node, and the most severe status code that it gave."""
-    refused_by, code = np.full(count, -1, dtype=np.int8), np.zeros(count, dtype=np.int8)
-    for index, refusal in refusals:
-        mine = refusal.nodes & ((refused_by < 0) | (refused_by == index))
-        refused_by[mine] = index
-        code[mine & (code == 0)] = UNSCHEDULABLE
-        code[mine & np.asarray(refusal.final)] = UNRESOLVABLE
-    return refused_by, code
+    rejected_by, code = np.full(count, -1, dtype=np.int8), np.zeros(count, dtype=np.int8)
+    for index, rejection in rejections:
+        first_here = rejection.nodes & ((rejected_by < 0) | (rejected_by == index))
+        rejected_by[first_here] = index
+        code[first_here & (code == 0)] = UNSCHEDULABLE
+        code[first_here & np.asarray(rejection.final)] = UNRESOLVABLE
+    return rejected_by, code
 
 
-def _narrowed(filters: Sequence[Filter], decision: Decision) -> PreFilter | None:
+def _run_prefilters(filters: Sequence[Filter], decision: Decision) -> PreFilter | None:
     for item in filters:
-        narrowing = asks(item, "narrow", decision)
+        narrowing = call_optional(item, "narrow", decision)
         if narrowing:
-            left = set(narrowing.names)
-            outside = np.array([name not in left for name in decision.nodes.names], dtype=np.bool_)
+            remaining = set(narrowing.names)
+            outside = np.array([name not in remaining for name in decision.nodes.names], dtype=np.bool_)
             return PreFilter(item.name, narrowing.names, narrowing.reason, outside)
     return None

@@ -10,19 +10,19 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.devices import (
+    MILLI_PER_GPU,
     SLICE_LABEL,
     SLICING_LABEL,
     SLICINGS,
-    WHOLE,
-    Held,
+    DeviceAllocations,
     Slicing,
-    asked_units,
+    allocate_slice,
     default_allocation,
+    device_requests,
     request_limits,
-    sliced,
     tracked_devices,
 )
-from k8slab.policies.snapshot import Crowd, Snapshot
+from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.gpu_fit import Gpus
@@ -40,7 +40,7 @@ class PodDevices(NamedTuple):
     slots   : int64[P, D]  MIG slots of each device, as bits
     """
 
-    want: Ints
+    request: Ints
     node: Ints
     amounts: Ints
     slots: Ints
@@ -56,7 +56,7 @@ class GpuAllocation:
     pods    : the requests and allocations of the snapshot's pending, bound and nominated pods
     """
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: SchedulingSnapshot) -> None:
         self._snapshot = snapshot
         names = self._resource_names()
         self.capacity, self.size = tracked_devices(names, snapshot.nodes.allocatable)
@@ -65,11 +65,11 @@ class GpuAllocation:
         self.slicing: dict[int, Slicing] = {
             row: layout for name, layout in SLICINGS.items() for row in np.flatnonzero(layouts.equals(name)).tolist()
         }
-        self.pods: dict[Crowd, PodDevices] = {}
-        for crowd in (snapshot.incoming, snapshot.bound, snapshot.nominated):
-            count = len(crowd.pods)
+        self.pods: dict[PodSet, PodDevices] = {}
+        for pod_set in (snapshot.incoming, snapshot.bound, snapshot.nominated):
+            count = len(pod_set.pods)
             amounts, slots = np.zeros((2, count, self.free.shape[1]), dtype=np.int64)
-            self.pods[crowd] = PodDevices(asked_units(names, crowd.pods.requests), np.full(count, -1), amounts, slots)
+            self.pods[pod_set] = PodDevices(device_requests(names, pod_set.pods.requests), np.full(count, -1), amounts, slots)
         self.incoming = self.pods[snapshot.incoming]
         self._load_bound()
 
@@ -87,101 +87,101 @@ class GpuAllocation:
         if self.slicing:
             np.add.at(self.slots, placed.node_rows, pods.slots)
 
-    def _read_bound(self, recorded: Held) -> PodDevices:
+    def _read_bound(self, recorded: DeviceAllocations) -> PodDevices:
         pods = self.pods[self._snapshot.bound]
         width = min(self.free.shape[1], recorded.amounts.shape[1])
         pods.node[:] = self._snapshot.placed.node_rows
         pods.amounts[:, :width], pods.slots[:, :width] = (column[:, :width] for column in recorded)
         return pods
 
-    def asks(self, pod: int) -> bool:
+    def requests_gpu(self, pod: int) -> bool:
         """Return whether a pending pod requests a GPU."""
-        return bool(self.incoming.want[pod])
+        return bool(self.incoming.request[pod])
 
     def fits(self, pod: int, rows: slice | Ints = slice(None)) -> Mask:
         """Return which of these nodes have free devices for a pending pod, whatever their model."""
-        fits: Mask = self.incoming.want[pod] <= request_limits(self.free[rows], self.size[rows])
-        if self.slicing and self.asks(pod):
+        fits: Mask = self.incoming.request[pod] <= request_limits(self.free[rows], self.size[rows])
+        if self.slicing and self.requests_gpu(pod):
             for index, node in enumerate(np.arange(len(self.size))[rows].tolist()):
                 if node in self.slicing:
-                    fits[index] = self._slice(self._snapshot.incoming, pod, node, int(self.incoming.want[pod]))[1] > 0
+                    fits[index] = self._slice(self._snapshot.incoming, pod, node, int(self.incoming.request[pod]))[1] > 0
         return fits
 
-    def most(self, pod: int) -> Ints:
+    def max_request(self, pod: int) -> Ints:
         """Return the largest request, int64[N], that a pending pod could have on each node."""
-        most, crowd = request_limits(self.free, self.size), self._snapshot.incoming
+        limits, pod_set = request_limits(self.free, self.size), self._snapshot.incoming
         for node, slicing in self.slicing.items():
-            sizes = {size * WHOLE // slicing.slots for size, _ in slicing.profiles.values()}
+            sizes = {size * MILLI_PER_GPU // slicing.slots for size, _ in slicing.profiles.values()}
             # A pod that names a MIG profile gets that profile or nothing.
-            tried = [int(self.incoming.want[pod])] if _profile(crowd, pod) else sizes
-            most[node] = max((milli for milli in tried if self._slice(crowd, pod, node, milli)[1]), default=0)
-        return most
+            tried = [int(self.incoming.request[pod])] if _profile(pod_set, pod) else sizes
+            limits[node] = max((milli for milli in tried if self._slice(pod_set, pod, node, milli)[1]), default=0)
+        return limits
 
     def held(self, pod: int, node_row: int) -> Ints:
         """Return the units, int64[D], that a pod holds on the node it was placed on; zeros for node -1."""
         return np.asarray(self.incoming.amounts[pod] * (node_row >= 0))
 
-    def held_by(self, crowd: Crowd, pods: Ints) -> Held:
+    def held_by(self, pod_set: PodSet, pods: Ints) -> DeviceAllocations:
         """Return the allocations of these placed pods."""
-        return Held(self.pods[crowd].amounts[pods], self.pods[crowd].slots[pods])
+        return DeviceAllocations(self.pods[pod_set].amounts[pods], self.pods[pod_set].slots[pods])
 
     def choice(self, pod: int, node_row: int) -> Ints:
         """Return the units, int64[D], that a pending pod would get on a node."""
         return self._choose(self._snapshot.incoming, pod, node_row)[0]
 
-    def compiled(self, want: npt.ArrayLike) -> Gpus:
+    def compiled(self, request: npt.ArrayLike) -> Gpus:
         """Return a copy of the state for a placement kernel whose classes have these GPU requests."""
         from k8slab.kernels.scheduling.gpu_fit import Gpus
 
         limit = request_limits(self.free, self.size).astype(np.float64)
         held = np.zeros(self.incoming.amounts.shape, dtype=np.int64)
-        return Gpus(self.free.copy(), self.size, limit, np.asarray(want, dtype=np.float64), held)
+        return Gpus(self.free.copy(), self.size, limit, np.asarray(request, dtype=np.float64), held)
 
     @property
     def depends_on_other_resources(self) -> bool:
         """Whether the device that a pod gets may depend on more than the free devices."""
         return False
 
-    def move(self, crowd: Crowd, pod: int, node_row: int, by: int) -> None:
+    def move(self, pod_set: PodSet, pod: int, node_row: int, sign: int) -> None:
         """Add a pod to a node (sign=1) or remove it (sign=-1)."""
-        pods = self.pods[crowd]
-        if not pods.want[pod]:
+        pods = self.pods[pod_set]
+        if not pods.request[pod]:
             return
-        if by > 0 and not self._can_return(crowd, pod, node_row):
-            pods.amounts[pod], pods.slots[pod] = self._choose(crowd, pod, node_row)
+        if sign > 0 and not self._can_return(pod_set, pod, node_row):
+            pods.amounts[pod], pods.slots[pod] = self._choose(pod_set, pod, node_row)
             pods.node[pod] = node_row
-        self.free[node_row] -= by * pods.amounts[pod]
-        self.slots[node_row] += by * pods.slots[pod]
+        self.free[node_row] -= sign * pods.amounts[pod]
+        self.slots[node_row] += sign * pods.slots[pod]
 
-    def add_all(self, crowd: Crowd, rows: Ints, node_rows: Ints) -> None:
+    def add_all(self, pod_set: PodSet, rows: Ints, node_rows: Ints) -> None:
         """Add pods to their nodes in order."""
-        pods = self.pods[crowd]
+        pods = self.pods[pod_set]
         if self.slicing or self.depends_on_other_resources or len(rows) <= _COMPILED_PODS:
             for pod, node_row in zip(rows.tolist(), node_rows.tolist(), strict=True):
-                self.move(crowd, pod, node_row, 1)
+                self.move(pod_set, pod, node_row, 1)
             return
         from k8slab.kernels.scheduling.gpu_fit import allocate_all
 
-        allocate_all(self.free, rows.astype(np.int64), node_rows.astype(np.int64), pods.want, pods.amounts)
+        allocate_all(self.free, rows.astype(np.int64), node_rows.astype(np.int64), pods.request, pods.amounts)
         pods.node[rows] = node_rows
 
-    def _can_return(self, crowd: Crowd, pod: int, node: int) -> bool:
+    def _can_return(self, pod_set: PodSet, pod: int, node: int) -> bool:
         """Return whether the pod keeps its devices, because only a dry run removed it from this node."""
-        return crowd is not self._snapshot.nominated and bool(self.pods[crowd].node[pod] == node)
+        return pod_set is not self._snapshot.nominated and bool(self.pods[pod_set].node[pod] == node)
 
-    def _choose(self, crowd: Crowd, pod: int, node: int) -> tuple[Ints, Ints]:
+    def _choose(self, pod_set: PodSet, pod: int, node: int) -> tuple[Ints, Ints]:
         """Return the units and the MIG slots, int64[D] each, that a pod gets on a node."""
-        free, want = self.free[node], int(self.pods[crowd].want[pod])
+        free, request = self.free[node], int(self.pods[pod_set].request[pod])
         amounts, slots = np.zeros_like(free), np.zeros_like(free)
-        if not want or node not in self.slicing:
-            return default_allocation(free, want), slots
-        device, bits = self._slice(crowd, pod, node, want)
+        if not request or node not in self.slicing:
+            return default_allocation(free, request), slots
+        device, bits = self._slice(pod_set, pod, node, request)
         if bits:
             amounts[device], slots[device] = min(self.slicing[node].milli_of(bits), max(int(free[device]), 0)), bits
         return amounts, slots
 
-    def _slice(self, crowd: Crowd, pod: int, node: int, want: int) -> tuple[int, int]:
-        return sliced(self.slicing[node], self.slots[node], self.capacity[node], _profile(crowd, pod), want)
+    def _slice(self, pod_set: PodSet, pod: int, node: int, request: int) -> tuple[int, int]:
+        return allocate_slice(self.slicing[node], self.slots[node], self.capacity[node], _profile(pod_set, pod), request)
 
 
 def free_devices(nodes: NodeColumns, rows: slice | Ints = slice(None)) -> tuple[Ints, Ints]:
@@ -195,7 +195,7 @@ def free_devices(nodes: NodeColumns, rows: slice | Ints = slice(None)) -> tuple[
     return free, size
 
 
-def _profile(crowd: Crowd, pod: int) -> str:
+def _profile(pod_set: PodSet, pod: int) -> str:
     """Return the MIG profile that a pod names, or an empty string."""
-    profiles = crowd.pods.labels.get(SLICE_LABEL)
+    profiles = pod_set.pods.labels.get(SLICE_LABEL)
     return (profiles and profiles[pod]) or ""

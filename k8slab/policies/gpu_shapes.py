@@ -10,19 +10,19 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MOST_DEVICES, SPEC_LABEL, WHOLE, milli_units
+from k8slab.domain.devices import MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
-from k8slab.kernels.scheduling.gpu import Shapes, Typical
-from k8slab.policies.snapshot import numbered
+from k8slab.kernels.scheduling.gpu import PodShapes, TypicalPods
+from k8slab.policies.snapshot import number_distinct_rows
 
 TYPICAL_PERCENT: Final = 95
 
 Shape = tuple[int, int, int, str]  # mCPU, milli per device, devices, accepted models joined by |
-Counted = tuple[int, int, int, str, int]  # a shape and its number of pods
+ShapeCount = tuple[int, int, int, str, int]  # a shape and its number of pods
 
 
-def accepted(spec: str) -> list[str]:
+def accepted_models(spec: str) -> list[str]:
     """Split a list of models such as "T4|P100". An empty result means that any model is accepted."""
     return [model for model in spec.split("|") if model]
 
@@ -33,34 +33,34 @@ def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
     >>> shape_of(4000, 460, "T4||P100"), shape_of(4000, 2000, None), shape_of(4000, 0, "T4")
     ((4000, 460, 1, 'T4|P100'), (4000, 1000, 2, ''), (4000, 0, 0, ''))
     """
-    return cpu, min(milli, WHOLE), -(-milli // WHOLE), "|".join(accepted(spec or "")) if milli else ""
+    return cpu, min(milli, MILLI_PER_GPU), -(-milli // MILLI_PER_GPU), "|".join(accepted_models(spec or "")) if milli else ""
 
 
-def shapes_of(shapes: Sequence[Shape], models: Sequence[str]) -> Shapes:
+def to_kernel_shapes(shapes: Sequence[Shape], models: Sequence[str]) -> PodShapes:
     """Convert shapes to the kernels' arrays."""
-    accepts = [[not spec or model in accepted(spec) for model in models] for *_, spec in shapes]
+    accepts = [[not spec or model in accepted_models(spec) for model in models] for *_, spec in shapes]
     cpu, milli, devices = (np.array([shape[part] for shape in shapes], dtype=np.int64) for part in range(3))
-    return Shapes(cpu, milli, devices, np.array(accepts, dtype=np.bool_).reshape(len(shapes), len(models)))
+    return PodShapes(cpu, milli, devices, np.array(accepts, dtype=np.bool_).reshape(len(shapes), len(models)))
 
 
 def most_frequent(counts: Iterable[tuple[Shape, int]]) -> list[tuple[Shape, int]]:
     """Return the most frequent shapes, with their pod counts, until they cover 95 % of the pods."""
     ranked = sorted(((count, shape) for shape, count in counts), reverse=True)
     pods = sum(count for count, _ in ranked)
-    taken: list[tuple[Shape, int]] = []
+    frequent: list[tuple[Shape, int]] = []
     for count, shape in ranked:
-        if 100 * sum(number for _, number in taken) >= TYPICAL_PERCENT * pods:
+        if 100 * sum(number for _, number in frequent) >= TYPICAL_PERCENT * pods:
             break
-        taken.append((shape, count))
-    return taken
+        frequent.append((shape, count))
+    return frequent
 
 
-def counted(shapes: Sequence[Shape], pod_shape: Ints) -> list[tuple[Shape, int]]:
+def count_pods_by_shape(shapes: Sequence[Shape], pod_shape: Ints) -> list[tuple[Shape, int]]:
     """Return each shape in use with its pod count. `pod_shape` is int64[P], indices into `shapes`."""
     return [(shapes[row], count) for row, count in Counter(pod_shape.tolist()).items()]
 
 
-def counted_shapes(typical: Any) -> tuple[Counted, ...]:
+def counted_shapes(typical: Any) -> tuple[ShapeCount, ...]:
     """Count the pods of each GPU request shape.
 
     Parameters
@@ -91,14 +91,14 @@ def counted_shapes(typical: Any) -> tuple[Counted, ...]:
         ) from error
 
 
-def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods: int) -> Counted:
-    row = (int(cpu), int(milli), int(devices), "|".join(accepted(models or "")), int(pods))
-    none, share = row[1] == row[2] == 0, 0 < row[1] < WHOLE and row[2] == 1
-    if row[0] < 0 or row[4] < 1 or not (none or share or (row[1] == WHOLE and 0 < row[2] <= MOST_DEVICES)):
+def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods: int) -> ShapeCount:
+    row = (int(cpu), int(milli), int(devices), "|".join(accepted_models(models or "")), int(pods))
+    no_gpu, share = row[1] == row[2] == 0, 0 < row[1] < MILLI_PER_GPU and row[2] == 1
+    if row[0] < 0 or row[4] < 1 or not (no_gpu or share or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES)):
         raise InputError(
             f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {row[2]:,} GPUs and {row[4]:,} pods; "
-            f"expected at least 1 pod, with no GPU, a share of one GPU (1 to {WHOLE - 1} milli) or up to "
-            f"{MOST_DEVICES} whole GPUs ({WHOLE} milli each)"
+            f"expected at least 1 pod, with no GPU, a share of one GPU (1 to {MILLI_PER_GPU - 1} milli) or up to "
+            f"{MAX_DEVICES} whole GPUs ({MILLI_PER_GPU} milli each)"
         )
     return row
 
@@ -113,48 +113,48 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     """Return the shape of each distinct request, in order of appearance, and each pod's index, int64[P], into them."""
     names = pods.schema.names
     milli = pods.requests @ milli_units(names)
-    odd = (milli > WHOLE) & (milli % WHOLE > 0)
-    if odd.any():
-        row = int(np.argmax(odd))
+    fractional = (milli > MILLI_PER_GPU) & (milli % MILLI_PER_GPU > 0)
+    if fractional.any():
+        row = int(np.argmax(fractional))
         raise InputError(
             f"pod {pods.names[row]!r} requests {int(milli[row]):,} milli-GPU; expected a share of one GPU, up to "
-            f"{WHOLE:,}, or whole GPUs"
+            f"{MILLI_PER_GPU:,}, or whole GPUs"
         )
     specs, cpu = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods)), pods.requests[:, names.index(CPU)]
-    number, first = numbered([cpu, milli, specs.codes])
+    number, first = number_distinct_rows([cpu, milli, specs.codes])
     shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in np.sort(first).tolist()]
     return shapes, first.argsort().argsort()[number]
 
 
-def typical_of(taken: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> Typical:
+def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> TypicalPods:
     """Build the target workload and its exact lookup tables; see k8slab.kernels.scheduling.gpu.
 
     frequent : the selected shapes, with their pod counts
     pods     : the total number of pods, including those of other shapes
     """
-    shapes = shapes_of([shape for shape, _ in taken], models)
-    number = np.array([count for _, count in taken], dtype=np.int64)
+    shapes = to_kernel_shapes([shape for shape, _ in frequent], models)
+    number = np.array([count for _, count in frequent], dtype=np.int64)
     total = int(number.sum())
     weight = number / pods if total == pods else (number / pods) / (total / pods)
     cpu_steps, milli_steps = np.unique(shapes.cpu), np.unique(shapes.milli[shapes.milli > 0])
     # For each CPU step, the shapes whose request fits. Step 0 is below every request.
-    enough_cpu = np.vstack([np.zeros(len(taken), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
-    enough_milli = np.vstack([np.zeros(len(taken), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
-    enough_devices = np.arange(MOST_DEVICES + 1)[:, None] >= shapes.devices
+    enough_cpu = np.vstack([np.zeros(len(frequent), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
+    enough_milli = np.vstack([np.zeros(len(frequent), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
+    enough_devices = np.arange(MAX_DEVICES + 1)[:, None] >= shapes.devices
     single, several = (shapes.devices == 1) * number, (shapes.devices > 1) * number
-    return Typical(
+    return TypicalPods(
         shapes,
         weight,
         number,
         total,
         cpu_steps,
-        np.searchsorted(milli_steps, np.arange(WHOLE + 1), side="right"),
-        _counted(shapes.accepts, enough_cpu, enough_milli, single),
-        _counted(shapes.accepts, enough_cpu, enough_devices, several),
+        np.searchsorted(milli_steps, np.arange(MILLI_PER_GPU + 1), side="right"),
+        _count_fitting(shapes.accepts, enough_cpu, enough_milli, single),
+        _count_fitting(shapes.accepts, enough_cpu, enough_devices, several),
     )
 
 
-def _counted(accepts: Mask, enough_cpu: Mask, enough: Mask, number: Ints) -> Ints:
+def _count_fitting(accepts: Mask, enough_cpu: Mask, enough: Mask, number: Ints) -> Ints:
     """Return int64[G, C, L]: the number of pods that fit, by GPU model, CPU step and device step.
 
     accepts : bool[T, G], enough_cpu : bool[C, T], enough : bool[L, T], number : int64[T]

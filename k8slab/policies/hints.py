@@ -11,15 +11,15 @@ from k8slab.policies.plugins import NodeAffinity, PodTopologySpread
 from k8slab.policies.policy import Policy
 
 
-def hints_of(policy: Policy, objects: Callable[[], ApiObjects]) -> Hints:
+def queueing_hints(policy: Policy, objects: Callable[[], ApiObjects]) -> Hints:
     """Return kube-scheduler's hints, adjusted for the policy's added affinity and default spread constraints.
 
     `objects` returns the cluster's current API objects, from which the default constraints get their selectors.
     """
     # With several profiles no added affinity holds for all pods. Ignoring it only causes extra retries.
     shared = policy.filters if len(policy.profiles) == 1 else ()
-    affinity = next((one for one in shared if isinstance(one, NodeAffinity)), NodeAffinity())
-    spread = next((one for one in policy.filters if isinstance(one, PodTopologySpread)), PodTopologySpread())
+    affinity = next((item for item in shared if isinstance(item, NodeAffinity)), NodeAffinity())
+    spread = next((item for item in policy.filters if isinstance(item, PodTopologySpread)), PodTopologySpread())
 
     def constraints(pod: PodInfo) -> tuple[SpreadConstraint, ...]:
         return spread.hard_defaults(pod, objects())

@@ -12,7 +12,7 @@ from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies.filtering import Filtering
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import (
     SUCCESS,
     UNRESOLVABLE,
@@ -23,11 +23,11 @@ from k8slab.policies.plugins import (
     Score,
     shipped_score,
 )
-from k8slab.policies.plugins.base import asks
+from k8slab.policies.plugins.base import call_optional
 from k8slab.policies.preemption import DefaultPreemption, Preemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.sampling import Sampling
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
@@ -172,7 +172,7 @@ class Policy:
         weight = (plugin.weight if isinstance(plugin, UserScore) else 1) if weight is None else weight
         _check_weight(plugin.name, weight)
         others = tuple(pair for pair in self.scores if pair[0].name != plugin.name)
-        return self._varied(f"+{plugin.name}", scores=(*others, (plugin, weight)))
+        return self._variant(f"+{plugin.name}", scores=(*others, (plugin, weight)))
 
     def with_filter(self, plugin: UserFilter | Filter) -> Policy:
         """Return a copy with an additional filter plugin, which runs last.
@@ -192,7 +192,7 @@ class Policy:
             If `plugin` is not a filter plugin.
         """
         _check_plugin(plugin, "filter", "refuse")
-        return self._varied(f"+{plugin.name}", filters=(*self.filters, plugin))
+        return self._variant(f"+{plugin.name}", filters=(*self.filters, plugin))
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
         """Return a copy with a different weight for one score.
@@ -220,7 +220,7 @@ class Policy:
             raise UnknownName(f"score of {self.name}", plugin, names)
         _check_weight(plugin, weight)
         scores = tuple((score, weight if score.name == plugin else old) for score, old in self.scores)
-        return self._varied(f"({plugin}={weight:g})", scores=scores)
+        return self._variant(f"({plugin}={weight:g})", scores=scores)
 
     def without(self, plugin: str) -> Policy:
         """Return a copy without a plugin, both as a filter and as a score.
@@ -241,13 +241,13 @@ class Policy:
         """
         if plugin not in self.plugin_names:
             raise UnknownName(f"plugin of {self.name}", plugin, self.plugin_names)
-        return self._varied(
+        return self._variant(
             f"-{plugin}",
             filters=tuple(item for item in self.filters if item.name != plugin),
             scores=tuple(pair for pair in self.scores if pair[0].name != plugin),
         )
 
-    def _varied(self, change: str, **fields: Any) -> Policy:
+    def _variant(self, change: str, **fields: Any) -> Policy:
         # The original summary does not describe the variant, whose name lists the changes.
         origin = self.summary if self.summary.startswith("A variation of ") else f"A variation of {self.name}."
         return replace(self, name=f"{self.name}{change}", summary=origin, **fields)
@@ -265,7 +265,7 @@ class Policy:
         Policy
         """
         change = "-preemption" if plugin is None else "+preemption"
-        return self if plugin == self.post_filter else self._varied(change, post_filter=plugin)
+        return self if plugin == self.post_filter else self._variant(change, post_filter=plugin)
 
     def sampled(self, percentage: int = 0, *, at_least: int = 100) -> Policy:
         """Return a copy that stops searching once it has enough feasible nodes, as kube-scheduler does.
@@ -293,7 +293,7 @@ class Policy:
         'kube-default+sampled(10%)'
         """
         sampling = Sampling(percentage, at_least)
-        return self._varied(f"+sampled({percentage}%)" if percentage else "+sampled", sampling=sampling)
+        return self._variant(f"+sampled({percentage}%)" if percentage else "+sampled", sampling=sampling)
 
     def with_ties(self, ties: Ties) -> Policy:
         """Return a copy with a different tie-breaking rule.
@@ -354,12 +354,12 @@ class Policy:
         """
         return {
             "name": self.name,
-            "filters": [_described(item) for item in self.filters],
+            "filters": [_describe_plugin(item) for item in self.filters],
             "scores": [
-                {"name": score.name, "weight": np.asarray(weight).item(), **_described(score)}
+                {"name": score.name, "weight": np.asarray(weight).item(), **_describe_plugin(score)}
                 for score, weight in self.scores
             ],
-            "post_filter": None if self.post_filter is None else _described(self.post_filter),
+            "post_filter": None if self.post_filter is None else _describe_plugin(self.post_filter),
             "ties": self.ties,
             **({} if self.sampling is None else {"sampling": self.sampling.arguments()}),
         }
@@ -399,9 +399,9 @@ class Policy:
         -------
         Policy
         """
-        there = int(nodes.alive.sum())
-        looks_at_all = self.sampling is not None and self.sampling.wanted(there) >= there
-        return replace(self, sampling=None) if looks_at_all else self
+        live_nodes = int(nodes.alive.sum())
+        covers_all = self.sampling is not None and self.sampling.nodes_to_find(live_nodes) >= live_nodes
+        return replace(self, sampling=None) if covers_all else self
 
     # -- evaluating one pod ----------------------------------------------------
 
@@ -435,7 +435,7 @@ class Policy:
         """
         return self.judge(self.snapshot(nodes, pods), pod, seed=seed, ties=ties)
 
-    def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> Snapshot:
+    def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
         """Build the view of the cluster that `judge` and `preempt` work on.
 
         Parameters
@@ -450,9 +450,9 @@ class Policy:
         SchedulingSnapshot
             The cluster, with the counters that this policy's plugins need.
         """
-        return Snapshot(nodes, pods, (*self.filters, *(score for score, _ in self.scores)))
+        return SchedulingSnapshot(nodes, pods, (*self.filters, *(score for score, _ in self.scores)))
 
-    def judge(self, snapshot: Snapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
+    def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
         """Evaluate one pod like `evaluate`, but on an existing snapshot.
 
         Parameters
@@ -477,21 +477,21 @@ class Policy:
         """
         decision = Decision.on(snapshot, pod)
         gate = SchedulingGates().holds(decision.spec)
-        verdict = Filtering.of(self.filters, decision)
-        code = np.where(verdict.code == SUCCESS, UNRESOLVABLE, verdict.code) if gate else verdict.code
-        promised = snapshot.promised_to(pod)
-        kept = promised >= 0 and bool(code[promised] == SUCCESS)
+        filtered = FilterResult.compute(self.filters, decision)
+        code = np.where(filtered.code == SUCCESS, UNRESOLVABLE, filtered.code) if gate else filtered.code
+        nominated = snapshot.nominated_node(pod)
+        use_nominated = nominated >= 0 and bool(code[nominated] == SUCCESS)
         # A feasible nominated node is used without a search, even if other nodes would score higher.
-        found = (None, snapshot.search_start) if kept else self._look(snapshot, verdict, code == SUCCESS, bool(gate))
-        looked_at, next_start = found
-        feasible = (code == SUCCESS) if looked_at is None else (code == SUCCESS) & looked_at
+        search = (None, snapshot.search_start) if use_nominated else self._sample_nodes(snapshot, filtered, code == SUCCESS, bool(gate))
+        visited, next_start = search
+        feasible = (code == SUCCESS) if visited is None else (code == SUCCESS) & visited
         decision = decision.among(feasible)
         raw = np.zeros((len(self.scores), len(snapshot.nodes)))
-        normalized, took_part = np.zeros_like(raw), np.zeros(len(raw), dtype=np.bool_)
+        normalized, scored = np.zeros_like(raw), np.zeros(len(raw), dtype=np.bool_)
         total = np.zeros(len(snapshot.nodes))
         for index, (score, weight) in enumerate(self.scores):
-            if feasible.any() and not asks(score, "passes_over", decision):
-                took_part[index] = True
+            if feasible.any() and not call_optional(score, "passes_over", decision):
+                scored[index] = True
                 raw[index] = score.raw(decision)
                 normalized[index] = score.normalize(raw[index], decision)
                 total += weight * normalized[index]
@@ -501,35 +501,35 @@ class Policy:
             scores=tuple(score.name for score, _ in self.scores),
             alive=snapshot.nodes.alive,
             gate=gate,
-            prefilter=verdict.prefilter,
+            prefilter=filtered.prefilter,
             feasible=feasible,
-            refused_by=verdict.refused_by if looked_at is None else np.where(looked_at, verdict.refused_by, -1),
-            refusals=verdict.refusals,
-            active=verdict.active,
-            code=(code if looked_at is None else np.where(looked_at, code, UNRESOLVABLE)).astype(np.int8),
-            took_part=took_part,
+            refused_by=filtered.rejected_by if visited is None else np.where(visited, filtered.rejected_by, -1),
+            refusals=filtered.rejections,
+            active=filtered.active,
+            code=(code if visited is None else np.where(visited, code, UNRESOLVABLE)).astype(np.int8),
+            took_part=scored,
             raw=raw,
             normalized=normalized,
             weights=np.array([weight for _, weight in self.scores], dtype=np.float64),
             total=total,
-            chosen=promised if kept else best,
-            looked_at=looked_at,
+            chosen=nominated if use_nominated else best,
+            looked_at=visited,
             next_start=next_start,
-            promised=kept,
+            promised=use_nominated,
         )
 
-    def _look(self, snapshot: Snapshot, verdict: Filtering, feasible: Mask, gated: bool) -> tuple[Mask | None, int]:
+    def _sample_nodes(self, snapshot: SchedulingSnapshot, filtered: FilterResult, feasible: Mask, gated: bool) -> tuple[Mask | None, int]:
         """Return the nodes that the search visits, bool[N] or None for all, and the start of the next search."""
-        rejected = verdict.prefilter is not None and verdict.prefilter.reason
+        rejected = filtered.prefilter is not None and filtered.prefilter.reason
         if self.sampling is None or gated or rejected:
             return None, snapshot.search_start
-        among = None if verdict.prefilter is None else ~verdict.prefilter.outside
-        looked_at, next_start = self.sampling.look(snapshot.search_order, feasible, snapshot.search_start, among)
+        eligible = None if filtered.prefilter is None else ~filtered.prefilter.outside
+        visited, next_start = self.sampling.search(snapshot.search_order, feasible, snapshot.search_start, eligible)
         # A failed search has visited all eligible nodes. Returning None keeps the reason of the excluded nodes.
-        return (looked_at if feasible.any() else None), next_start
+        return (visited if feasible.any() else None), next_start
 
     def preempt(
-        self, snapshot: Snapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None
+        self, snapshot: SchedulingSnapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None
     ) -> Preemption:
         """Select a node and victims for an unschedulable pod, without changing anything.
 
@@ -628,11 +628,11 @@ class Policy:
         return place(self, nodes, pods, check_seed(seed), rule, path, progress, departures, search_start, beside)
 
 
-def _described(plugin: Any) -> dict[str, Any]:
+def _describe_plugin(plugin: Any) -> dict[str, Any]:
     """Return a plugin's name and arguments, plus a hash of its code if it is not built in."""
     arguments = getattr(plugin, "arguments", dict)
-    ours = type(plugin).__module__.startswith("k8slab.")
-    return {"name": plugin.name, **arguments(), **({} if ours else {"code_sha256": code_hash(plugin)})}
+    built_in = type(plugin).__module__.startswith("k8slab.")
+    return {"name": plugin.name, **arguments(), **({} if built_in else {"code_sha256": code_hash(plugin)})}
 
 
 def _check_plugin(plugin: object, kind: str, method: str) -> None:

@@ -16,12 +16,12 @@ import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.columns import LEAVING
-from k8slab.domain.node_autoscaling.disruption_labels import TOLD_OF_PODS
+from k8slab.domain.node_autoscaling.disruption_labels import POD_ANNOTATION_LABELS
 from k8slab.domain.selectors import selects
 from k8slab.errors import InputError
-from k8slab.policies.filtering import fit_message, refused_one
+from k8slab.policies.filtering import filter_node, fit_message
 from k8slab.policies.plugins.base import STATUS, SUCCESS, UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter
-from k8slab.policies.snapshot import Guest, Snapshot
+from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot
 from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 # Added to each victim's priority before summing, so that every additional victim increases the sum.
-_OFFSET: Final = 2**31
+_PRIORITY_OFFSET: Final = 2**31
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,14 +40,14 @@ class Candidate:
     violations : the number of victims whose eviction violates a disruption budget
     """
 
-    victims: tuple[Guest, ...]
+    victims: tuple[ResidentPod, ...]
     violations: int
 
     def costs(self) -> tuple[int, ...]:
         """Return the criteria that rank candidates, in order of precedence. Lower is better."""
         first = self.victims[0].priority
         started = min(victim.started_ns for victim in self.victims if victim.priority == first)
-        importance = sum(victim.priority + _OFFSET for victim in self.victims)
+        importance = sum(victim.priority + _PRIORITY_OFFSET for victim in self.victims)
         return self.violations, first, importance, len(self.victims), -started
 
 
@@ -92,7 +92,7 @@ class Preemption:
     eligible: bool = True
 
     @property
-    def victims(self) -> tuple[Guest, ...]:
+    def victims(self) -> tuple[ResidentPod, ...]:
         """The pods to evict from the nominated node, most important first."""
         return self.candidates[self.node_row].victims if self.candidates and self.node_row >= 0 else ()
 
@@ -123,8 +123,8 @@ class DefaultPreemption:
     name = "DefaultPreemption"
 
     def __post_init__(self) -> None:
-        for name, given in (("candidate_percent", self.candidate_percent), ("candidates", self.candidates)):
-            check_integer(given, f"{self.name}: {name}")
+        for name, value in (("candidate_percent", self.candidate_percent), ("candidates", self.candidates)):
+            check_integer(value, f"{self.name}: {name}")
         if not 0 <= self.candidate_percent <= 100:
             raise InputError(f"{self.name}: candidate_percent is {self.candidate_percent!r}; expected 0 to 100")
         if self.candidates < 0 or self.candidates == self.candidate_percent == 0:
@@ -132,14 +132,14 @@ class DefaultPreemption:
 
     def arguments(self) -> dict[str, Any]:
         """Return the settings that differ from the defaults, for manifests."""
-        given = {"candidate_percent": int(self.candidate_percent), "candidates": int(self.candidates)}
+        settings = {"candidate_percent": int(self.candidate_percent), "candidates": int(self.candidates)}
         defaults = {"candidate_percent": 10, "candidates": 100}
-        return {key: value for key, value in given.items() if value != defaults[key]}
+        return {key: value for key, value in settings.items() if value != defaults[key]}
 
     def preempt(
         self,
         filters: Sequence[Filter],
-        snapshot: Snapshot,
+        snapshot: SchedulingSnapshot,
         pod: int,
         judged: Evaluation,
         draw: Callable[[int], int] = lambda count: 0,
@@ -163,49 +163,49 @@ class DefaultPreemption:
         -------
         Preemption
         """
-        problem = _not_eligible(snapshot, pod, judged)
+        problem = _ineligibility_reason(snapshot, pod, judged)
         if problem:
             return Preemption(STATUS[UNSCHEDULABLE], f"preemption: {problem}", eligible=False)
         potential = [int(row) for row in np.flatnonzero(judged.code == UNSCHEDULABLE)]
-        found: dict[int, Candidate] = {}
-        refused: dict[int, NoCandidate] = {}
-        enough = min(max(len(potential) * self.candidate_percent // 100, self.candidates), len(potential))
-        start = draw(len(potential)) if len(potential) > enough else 0
+        candidates: dict[int, Candidate] = {}
+        failures: dict[int, NoCandidate] = {}
+        required = min(max(len(potential) * self.candidate_percent // 100, self.candidates), len(potential))
+        start = draw(len(potential)) if len(potential) > required else 0
         for row in (*potential[start:], *potential[:start]):
             outcome = _DryRun(filters, snapshot, pod, judged.active, row).run()
             if isinstance(outcome, NoCandidate):
-                refused[row] = outcome
+                failures[row] = outcome
                 continue
-            if outcome.violations and len(found) >= enough:
+            if outcome.violations and len(candidates) >= required:
                 continue  # as in kube-scheduler, whose list of violating candidates is full
-            found[row] = outcome
-            if len(found) >= enough and any(not candidate.violations for candidate in found.values()):
+            candidates[row] = outcome
+            if len(candidates) >= required and any(not candidate.violations for candidate in candidates.values()):
                 break
-        if not found:
+        if not candidates:
             return Preemption(
-                STATUS[UNSCHEDULABLE], f"preemption: {_no_candidates(judged, refused)}", refused=refused or None
+                STATUS[UNSCHEDULABLE], f"preemption: {_no_candidates_message(judged, failures)}", refused=failures or None
             )
-        least = min(candidate.costs() for candidate in found.values())
-        ties = tuple(sorted(row for row, candidate in found.items() if candidate.costs() == least))
-        return Preemption(STATUS[SUCCESS], "", found, refused or None, ties, ties[draw(len(ties))])
+        min_cost = min(candidate.costs() for candidate in candidates.values())
+        ties = tuple(sorted(row for row, candidate in candidates.items() if candidate.costs() == min_cost))
+        return Preemption(STATUS[SUCCESS], "", candidates, failures or None, ties, ties[draw(len(ties))])
 
 
-def _not_eligible(snapshot: Snapshot, pod: int, judged: Evaluation) -> str:
+def _ineligibility_reason(snapshot: SchedulingSnapshot, pod: int, evaluation: Evaluation) -> str:
     spec, priority = snapshot.pods.spec(pod), int(snapshot.pods.priority[pod])
     if not spec.may_preempt:
         return "not eligible due to preemptionPolicy=Never."
-    promised = snapshot.nodes.names.row(spec.nominated_to) if spec.nominated_to else -1
-    if promised >= 0 and judged.code[promised] != UNRESOLVABLE:
-        guests = snapshot.guests(promised)
-        if any(guest.priority < priority and guest.leaving == _PREEMPTED for guest in guests):
+    nominated = snapshot.nodes.names.row(spec.nominated_to) if spec.nominated_to else -1
+    if nominated >= 0 and evaluation.code[nominated] != UNRESOLVABLE:
+        residents = snapshot.residents(nominated)
+        if any(resident.priority < priority and resident.terminating == _PREEMPTED for resident in residents):
             return "not eligible due to a terminating pod on the nominated node."
     return ""
 
 
-def _no_candidates(judged: Evaluation, refused: dict[int, NoCandidate]) -> str:
-    nodes = int(judged.alive.sum())
-    counts = Counter(reason for outcome in refused.values() for reason in outcome.reasons)
-    counts["Preemption is not helpful for scheduling"] += nodes - len(refused)
+def _no_candidates_message(evaluation: Evaluation, failures: dict[int, NoCandidate]) -> str:
+    nodes = int(evaluation.alive.sum())
+    counts = Counter(reason for outcome in failures.values() for reason in outcome.reasons)
+    counts["Preemption is not helpful for scheduling"] += nodes - len(failures)
     return fit_message(0, nodes, sorted(f"{count} {reason}" for reason, count in counts.items() if count))
 
 
@@ -213,7 +213,7 @@ class _DryRun:
     """Victim selection on one node."""
 
     def __init__(
-        self, filters: Sequence[Filter], snapshot: Snapshot, pod: int, active: Sequence[int], node_row: int
+        self, filters: Sequence[Filter], snapshot: SchedulingSnapshot, pod: int, active: Sequence[int], node_row: int
     ) -> None:
         self._filters = filters
         self._snapshot = snapshot
@@ -224,69 +224,69 @@ class _DryRun:
 
     def run(self) -> Candidate | NoCandidate:
         """Remove all lower-priority pods, then reprieve those that can stay."""
-        lower = [guest for guest in self._snapshot.guests(self._node_row) if guest.priority < self._priority]
+        lower = [resident for resident in self._snapshot.residents(self._node_row) if resident.priority < self._priority]
         if not lower:
             return NoCandidate(STATUS[UNRESOLVABLE], "", ("No preemption victims found for incoming pod",))
         lower.sort(key=_importance)
         with self._snapshot.trial(self._node_row) as trial:
-            for guest in lower:
-                trial.remove(guest.crowd, guest.row)
-            told = self._refused()
-            if told is not None:
-                return told
-            protected = _breaking(self._snapshot.allowed, lower)
-            victims: list[Guest] = []
-            for guest in (*(g for g in lower if g in protected), *(g for g in lower if g not in protected)):
-                trial.add(guest.crowd, guest.row)
-                if self._refused() is not None:
-                    trial.remove(guest.crowd, guest.row)
-                    victims.append(guest)
+            for resident in lower:
+                trial.remove(resident.pod_set, resident.row)
+            rejections = self._filter_failure()
+            if rejections is not None:
+                return rejections
+            violating = _violating_pods(self._snapshot.allowed, lower)
+            victims: list[ResidentPod] = []
+            for resident in (*(r for r in lower if r in violating), *(r for r in lower if r not in violating)):
+                trial.add(resident.pod_set, resident.row)
+                if self._filter_failure() is not None:
+                    trial.remove(resident.pod_set, resident.row)
+                    victims.append(resident)
         if not victims:
             name = self._snapshot.nodes.names[self._node_row]
             return NoCandidate("Error", "", (f'expected at least one victim pod on node "{name}"',))
         # The sort is stable, so among equally important victims the budget-violating ones stay first.
-        return Candidate(tuple(sorted(victims, key=_importance)), len(protected.intersection(victims)))
+        return Candidate(tuple(sorted(victims, key=_importance)), len(violating.intersection(victims)))
 
-    def _refused(self) -> NoCandidate | None:
-        told = refused_one(self._filters, self._active, self._decision, self._node_row)
-        if not told:
+    def _filter_failure(self) -> NoCandidate | None:
+        rejections = filter_node(self._filters, self._active, self._decision, self._node_row)
+        if not rejections:
             return None
-        final = any(np.asarray(refusal.final).any() for _, refusal in told)
-        reasons = tuple(refusal.reason for _, refusal in told)
-        return NoCandidate(STATUS[UNRESOLVABLE if final else UNSCHEDULABLE], self._filters[told[0][0]].name, reasons)
+        final = any(np.asarray(rejection.final).any() for _, rejection in rejections)
+        reasons = tuple(rejection.reason for _, rejection in rejections)
+        return NoCandidate(STATUS[UNRESOLVABLE if final else UNSCHEDULABLE], self._filters[rejections[0][0]].name, reasons)
 
 
-def _importance(guest: Guest) -> tuple[int, int]:
+def _importance(resident: ResidentPod) -> tuple[int, int]:
     """Return a sort key: highest priority first, then earliest start."""
-    return -guest.priority, guest.started_ns
+    return -resident.priority, resident.started_ns
 
 
-def use_budgets(snapshot: Snapshot, guest: Guest) -> None:
+def charge_budgets(snapshot: SchedulingSnapshot, resident: ResidentPod) -> None:
     """Deduct one allowed disruption from every budget that matches a victim."""
     # Budgets do not count terminating pods, so evicting one changes nothing.
-    if snapshot.allowed and not guest.leaving:
-        for budget in _protecting(snapshot.allowed, guest):
+    if snapshot.allowed and not resident.terminating:
+        for budget in _matching_budgets(snapshot.allowed, resident):
             snapshot.allowed[budget] -= 1
 
 
-def _breaking(allowed: Mapping[DisruptionBudget, int], guests: Iterable[Guest]) -> set[Guest]:
+def _violating_pods(allowed: Mapping[DisruptionBudget, int], residents: Iterable[ResidentPod]) -> set[ResidentPod]:
     """Charge each pod, in order, to all matching budgets, and return the pods that exceed a budget."""
-    left = dict(allowed)
-    breaking = set()
-    for guest in guests:
-        for budget in _protecting(left, guest):
-            left[budget] -= 1
-            if left[budget] < 0:
-                breaking.add(guest)
-    return breaking
+    remaining = dict(allowed)
+    violating = set()
+    for resident in residents:
+        for budget in _matching_budgets(remaining, resident):
+            remaining[budget] -= 1
+            if remaining[budget] < 0:
+                violating.add(resident)
+    return violating
 
 
-def _protecting(budgets: Iterable[DisruptionBudget], guest: Guest) -> Iterator[DisruptionBudget]:
-    labels = guest.labels
-    if labels.keys() <= TOLD_OF_PODS:
+def _matching_budgets(budgets: Iterable[DisruptionBudget], resident: ResidentPod) -> Iterator[DisruptionBudget]:
+    labels = resident.labels
+    if labels.keys() <= POD_ANNOTATION_LABELS:
         return
     for budget in budgets:
-        same = budget.namespace == guest.namespace and guest.bare_name not in budget.disrupted
+        in_scope = budget.namespace == resident.namespace and resident.bare_name not in budget.disrupted
         # Unlike elsewhere, an empty selector matches no pods here.
-        if same and budget.selector and selects(budget.selector, labels):
+        if in_scope and budget.selector and selects(budget.selector, labels):
             yield budget

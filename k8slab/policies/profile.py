@@ -14,17 +14,17 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, TypeAlias
 
 from k8slab.domain.api_parsing import (
-    choice_of,
-    known_only,
-    mapping_of,
-    node_terms_of,
-    objects_of,
-    preferred_node_terms_of,
-    refuse,
-    spread_constraint_of,
-    text_of,
-    texts_of,
-    whole_of,
+    check_known_keys,
+    expect_choice,
+    expect_integer,
+    expect_mapping,
+    expect_string,
+    expect_strings,
+    iter_objects,
+    parse_node_terms,
+    parse_preferred_node_terms,
+    parse_spread_constraint,
+    reject_field,
 )
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import SpreadConstraint
@@ -66,16 +66,16 @@ EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
 DEFAULT_WEIGHTS: Final = {"TaintToleration": 3, "NodeAffinity": 2, "PodTopologySpread": 2, "InterPodAffinity": 2}
 VOLUME_FILTERS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone", "DynamicResources")
 # k8slab does not model volumes, claims, binders or other queue orders. These plugins are accepted and ignored.
-PASSED_OVER: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
+IGNORED_PLUGINS: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
 # The ignored plugins that would score pods with volumes, with their weights in the default profile.
 VOLUME_SCORES: Final = {"VolumeBinding": 1}
 # By extension point, the plugins that also work when their preFilter or preScore is disabled.
-_UNPREPARED: Final = {
+_PRE_STEP_OPTIONAL: Final = {
     "filter": ("NodeAffinity", "VolumeZone"),
     "score": ("NodeAffinity", "NodeResourcesFit", "NodeResourcesBalancedAllocation"),
 }
 
-_POINTS: Final = (
+_POINT_NAMES: Final = (
     "preEnqueue", "queueSort", "preFilter", "filter", "postFilter", "preScore", "score", "reserve", "permit",
     "preBind", "bind", "postBind", "multiPoint",
 )  # fmt: skip
@@ -91,7 +91,7 @@ _CONSTRAINT: Final = (
     "topologyKey", "maxSkew", "whenUnsatisfiable", "labelSelector", "minDomains", "nodeAffinityPolicy",
     "nodeTaintsPolicy", "matchLabelKeys",
 )  # fmt: skip
-_MOST: Final = 2**31 - 1
+_INT32_MAX: Final = 2**31 - 1
 
 
 def policy_from_configuration(
@@ -142,7 +142,7 @@ def policy_from_configuration(
     'default-scheduler'
     """
     document = read_configuration(source)
-    known_only(document, "", _FIELDS)
+    check_known_keys(document, "", _FIELDS)
     _check_header(document, KIND, "")
     profiles = _profiles(document)
     if profile is None:
@@ -165,20 +165,20 @@ def policy_from_configuration(
     return RoutedPolicy.of(routes)
 
 
-def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Policy:
-    percentage = _percentage(document, chosen, path)
-    enabled = _Enabled.of(chosen.get("plugins"), f"{path}.plugins")
+def _policy(document: Object, profile_doc: Object, path: str, name: str | None) -> Policy:
+    percentage = _percentage(document, profile_doc, path)
+    enabled = _EnabledPlugins.parse(profile_doc.get("plugins"), f"{path}.plugins")
     if "SchedulingGates" not in enabled.at("preEnqueue"):
         warnings.warn("disabling SchedulingGates has no effect: gated pods still stay pending", stacklevel=3)
-    made = _configured(chosen.get("pluginConfig"), f"{path}.pluginConfig")
-    known_as = str(chosen.get("schedulerName") or DEFAULT_NAME)
+    instances = _build_plugins(profile_doc.get("pluginConfig"), f"{path}.pluginConfig")
+    scheduler_name = str(profile_doc.get("schedulerName") or DEFAULT_NAME)
     return Policy(
-        name=name or known_as,
-        summary=f"The profile {known_as} of a KubeSchedulerConfiguration.",
-        filters=tuple(made[plugin] for plugin in enabled.at("filter") if plugin in made),
-        scores=tuple((made[plugin], enabled.weight(plugin)) for plugin in enabled.at("score") if plugin in made),
+        name=name or scheduler_name,
+        summary=f"The profile {scheduler_name} of a KubeSchedulerConfiguration.",
+        filters=tuple(instances[plugin] for plugin in enabled.at("filter") if plugin in instances),
+        scores=tuple((instances[plugin], enabled.weight(plugin)) for plugin in enabled.at("score") if plugin in instances),
         ties="random",
-        post_filter=made["DefaultPreemption"] if "DefaultPreemption" in enabled.at("postFilter") else None,
+        post_filter=instances["DefaultPreemption"] if "DefaultPreemption" in enabled.at("postFilter") else None,
         sampling=Sampling(percentage) if 0 < percentage < 100 else None,
     )
 
@@ -186,128 +186,128 @@ def _policy(document: Object, chosen: Object, path: str, name: str | None) -> Po
 # -- the document --------------------------------------------------------------
 
 
-def _check_header(found: Object, kind: str, path: str) -> None:
+def _check_header(raw: Object, kind: str, path: str) -> None:
     """Check apiVersion and kind, which may be omitted."""
-    for key, wanted in (("apiVersion", API_VERSION), ("kind", kind)):
-        if found.get(key) not in (None, wanted):
-            refuse(_in(path, key), found[key], wanted)
+    for key, expected in (("apiVersion", API_VERSION), ("kind", kind)):
+        if raw.get(key) not in (None, expected):
+            reject_field(_join_path(path, key), raw[key], expected)
 
 
 def _profiles(document: Object) -> dict[str, tuple[Object, str]]:
     """Return each profile and its path, by name. A document without profiles has the default profile."""
-    found = [(item, path) for path, item in objects_of(document.get("profiles"), "profiles")] or [({}, "profiles[0]")]
+    raw = [(item, path) for path, item in iter_objects(document.get("profiles"), "profiles")] or [({}, "profiles[0]")]
     by_name: dict[str, tuple[Object, str]] = {}
-    for item, path in found:
-        known_only(item, path, _PROFILE_FIELDS)
-        name = text_of(item.get("schedulerName") or DEFAULT_NAME, f"{path}.schedulerName")
+    for item, path in raw:
+        check_known_keys(item, path, _PROFILE_FIELDS)
+        name = expect_string(item.get("schedulerName") or DEFAULT_NAME, f"{path}.schedulerName")
         if name in by_name:
-            refuse(f"{path}.schedulerName", name, "a unique name for each profile")
+            reject_field(f"{path}.schedulerName", name, "a unique name for each profile")
         by_name[name] = (item, path)
     return by_name
 
 
-def _percentage(document: Object, chosen: Object, path: str) -> int:
+def _percentage(document: Object, profile_doc: Object, path: str) -> int:
     """Return percentageOfNodesToScore. The profile's value overrides the global one."""
     key = "percentageOfNodesToScore"
-    holder, where = (chosen, _in(path, key)) if chosen.get(key) is not None else (document, key)
-    return whole_of(holder.get(key) or 0, where, 0, 100)
+    section, item_path = (profile_doc, _join_path(path, key)) if profile_doc.get(key) is not None else (document, key)
+    return expect_integer(section.get(key) or 0, item_path, 0, 100)
 
 
 # -- plugins by extension point ------------------------------------------------
 
 
 @dataclass(frozen=True)
-class _Set:
+class _PluginSet:
     """The plugins that a profile enables, with their weights, and disables at one extension point."""
 
     enabled: Weighted
     disabled: frozenset[str]
 
     @classmethod
-    def of(cls, found: object, path: str) -> _Set:
-        content = mapping_of({} if found is None else found, path)
-        known_only(content, path, ("enabled", "disabled"))
+    def parse(cls, raw: object, path: str) -> _PluginSet:
+        content = expect_mapping({} if raw is None else raw, path)
+        check_known_keys(content, path, ("enabled", "disabled"))
         enabled: Weighted = {}
-        for where, item in objects_of(content.get("enabled"), f"{path}.enabled"):
-            known_only(item, where, ("name", "weight"))
-            name = _plugin_name(item, where)
+        for item_path, item in iter_objects(content.get("enabled"), f"{path}.enabled"):
+            check_known_keys(item, item_path, ("name", "weight"))
+            name = _plugin_name(item, item_path)
             if name in enabled:
-                refuse(f"{where}.name", name, "each plugin at most once")
-            enabled[name] = whole_of(item.get("weight") or 0, f"{where}.weight", 0, _MOST) or 1
+                reject_field(f"{item_path}.name", name, "each plugin at most once")
+            enabled[name] = expect_integer(item.get("weight") or 0, f"{item_path}.weight", 0, _INT32_MAX) or 1
         disabled = []
-        for where, item in objects_of(content.get("disabled"), f"{path}.disabled"):
-            known_only(item, where, ("name", "weight"))
-            name = text_of(item.get("name"), f"{where}.name")
+        for item_path, item in iter_objects(content.get("disabled"), f"{path}.disabled"):
+            check_known_keys(item, item_path, ("name", "weight"))
+            name = expect_string(item.get("name"), f"{item_path}.name")
             if name != "*" and name not in EXTENSION_POINTS:
-                _warn_unknown_disabled(name, where)
+                _warn_unknown_disabled(name, item_path)
             disabled.append(name)
         return cls(enabled, frozenset(disabled))
 
 
 def _warn_unknown_disabled(name: str, path: str) -> None:
-    near = difflib.get_close_matches(name, EXTENSION_POINTS, n=1, cutoff=0.85)
-    guess = f" Did you mean {near[0]!r}?" if near else ""
-    message = f"{path}: unknown plugin {name!r} is ignored, as in kube-scheduler.{guess}"
+    similar = difflib.get_close_matches(name, EXTENSION_POINTS, n=1, cutoff=0.85)
+    suggestion = f" Did you mean {similar[0]!r}?" if similar else ""
+    message = f"{path}: unknown plugin {name!r} is ignored, as in kube-scheduler.{suggestion}"
     emit_warnings([Notice("unknown-plugin", message)])
 
 
 def _plugin_name(item: Object, path: str) -> str:
-    name = text_of(item.get("name"), f"{path}.name")
+    name = expect_string(item.get("name"), f"{path}.name")
     if name not in EXTENSION_POINTS:
         raise UnknownName("plugin", name, EXTENSION_POINTS, f"Check {path}.name.")
     return name
 
 
 @dataclass(frozen=True)
-class _Enabled:
+class _EnabledPlugins:
     """A profile's plugin settings. `multi_point` is the default profile merged with its multiPoint section."""
 
-    sets: Mapping[str, _Set]
-    everywhere: Weighted
+    sets: Mapping[str, _PluginSet]
+    multi_point: Weighted
 
     @classmethod
-    def of(cls, found: object, path: str) -> _Enabled:
-        content = mapping_of({} if found is None else found, path)
-        known_only(content, path, _POINTS, "extension point")
-        sets = {point: _Set.of(content.get(point), f"{path}.{point}") for point in _POINTS}
-        for point in _POINTS[:-1]:
+    def parse(cls, raw: object, path: str) -> _EnabledPlugins:
+        content = expect_mapping({} if raw is None else raw, path)
+        check_known_keys(content, path, _POINT_NAMES, "extension point")
+        sets = {point: _PluginSet.parse(content.get(point), f"{path}.{point}") for point in _POINT_NAMES}
+        for point in _POINT_NAMES[:-1]:
             for name in sets[point].enabled:
                 if point not in EXTENSION_POINTS[name]:
-                    refuse(f"{path}.{point}.enabled", name, f"a plugin that implements {point}")
-        enabled = cls(sets, _merged(sets["multiPoint"]))
-        enabled._check_prepared(path)
+                    reject_field(f"{path}.{point}.enabled", name, f"a plugin that implements {point}")
+        enabled = cls(sets, _merge_defaults(sets["multiPoint"]))
+        enabled._check_pre_steps(path)
         return enabled
 
     def at(self, point: str) -> list[str]:
         """Return the plugins of an extension point, in the order in which they run."""
-        here = self.sets[point]
-        if "*" in here.disabled:
-            return list(here.enabled)
-        everywhere = [
-            name for name in self.everywhere if point in EXTENSION_POINTS[name] and name not in here.disabled
+        plugin_set = self.sets[point]
+        if "*" in plugin_set.disabled:
+            return list(plugin_set.enabled)
+        multi_point = [
+            name for name in self.multi_point if point in EXTENSION_POINTS[name] and name not in plugin_set.disabled
         ]
         # Plugins listed both here and in multiPoint run first, in this point's order. Those listed only here run last.
-        overriding = [name for name in here.enabled if name in everywhere]
-        rest = [name for name in everywhere if name not in here.enabled]
-        return [*overriding, *rest, *(name for name in here.enabled if name not in everywhere)]
+        overriding = [name for name in plugin_set.enabled if name in multi_point]
+        rest = [name for name in multi_point if name not in plugin_set.enabled]
+        return [*overriding, *rest, *(name for name in plugin_set.enabled if name not in multi_point)]
 
     def weight(self, plugin: str) -> int:
         """Return a score's weight: from the score extension point if set there, otherwise from multiPoint."""
-        return self.sets["score"].enabled.get(plugin) or self.everywhere[plugin]
+        return self.sets["score"].enabled.get(plugin) or self.multi_point[plugin]
 
-    def _check_prepared(self, path: str) -> None:
+    def _check_pre_steps(self, path: str) -> None:
         """Reject a plugin whose filter or score is enabled without its required preFilter or preScore."""
         for before, after in (("preFilter", "filter"), ("preScore", "score")):
             prepared = self.at(before)
             for name in self.at(after):
-                if before in EXTENSION_POINTS[name] and name not in (*prepared, *_UNPREPARED[after]):
+                if before in EXTENSION_POINTS[name] and name not in (*prepared, *_PRE_STEP_OPTIONAL[after]):
                     raise InputError(
                         f"{path}: {name} is disabled at {before} but enabled at {after}, which needs it; "
                         f"disable it at {after} too, or enable it at both"
                     )
 
 
-def _merged(custom: _Set) -> Weighted:
+def _merge_defaults(custom: _PluginSet) -> Weighted:
     """Merge multiPoint into the default profile. A default plugin that is listed again keeps its position."""
     merged: Weighted = {}
     for name in EXTENSION_POINTS if "*" not in custom.disabled else ():
@@ -319,16 +319,16 @@ def _merged(custom: _Set) -> Weighted:
 # -- arguments -----------------------------------------------------------------
 
 
-def _configured(found: object, path: str) -> dict[str, Any]:
+def _build_plugins(raw: object, path: str) -> dict[str, Any]:
     """Instantiate every modeled plugin with its configured arguments."""
     arguments: dict[str, dict[str, Any]] = {}
-    for where, item in objects_of(found, path):
-        known_only(item, where, ("name", "args"))
-        name = _plugin_name(item, where)
+    for item_path, item in iter_objects(raw, path):
+        check_known_keys(item, item_path, ("name", "args"))
+        name = _plugin_name(item, item_path)
         if name in arguments:
-            refuse(f"{where}.name", name, "each plugin at most once")
-        arguments[name] = _arguments(name, item.get("args"), f"{where}.args")
-    made: dict[str, Callable[..., Any]] = {
+            reject_field(f"{item_path}.name", name, "each plugin at most once")
+        arguments[name] = _arguments(name, item.get("args"), f"{item_path}.args")
+    instances: dict[str, Callable[..., Any]] = {
         "NodeUnschedulable": plugins.NodeUnschedulable,
         "NodeName": plugins.NodeName,
         "TaintToleration": plugins.TaintToleration,
@@ -341,21 +341,21 @@ def _configured(found: object, path: str) -> dict[str, Any]:
         "ImageLocality": plugins.ImageLocality,
         "DefaultPreemption": DefaultPreemption,
     }
-    return {name: make(**arguments.get(name, {})) for name, make in made.items()}
+    return {name: make(**arguments.get(name, {})) for name, make in instances.items()}
 
 
-def _arguments(name: str, found: object, path: str) -> dict[str, Any]:
+def _arguments(name: str, raw: object, path: str) -> dict[str, Any]:
     """Return the keyword arguments for a plugin's class."""
-    args = mapping_of({} if found is None else found, path)
+    args = expect_mapping({} if raw is None else raw, path)
     _check_header(args, f"{name}Args", path)
-    given = {key: value for key, value in args.items() if key not in ("apiVersion", "kind") and value is not None}
-    if name in PASSED_OVER:
+    provided = {key: value for key, value in args.items() if key not in ("apiVersion", "kind") and value is not None}
+    if name in IGNORED_PLUGINS:
         return {}
     known, read = _READERS.get(name, ((), _no_arguments))
-    if given and not known:
-        refuse(path, dict(found) if isinstance(found, Mapping) else found, f"nothing: {name} takes no arguments")
-    known_only(given, path, known, f"argument of {name}")
-    return read(given, path)
+    if provided and not known:
+        reject_field(path, dict(raw) if isinstance(raw, Mapping) else raw, f"nothing: {name} takes no arguments")
+    check_known_keys(provided, path, known, f"argument of {name}")
+    return read(provided, path)
 
 
 def _no_arguments(args: Object, path: str) -> dict[str, Any]:
@@ -364,31 +364,31 @@ def _no_arguments(args: Object, path: str) -> dict[str, Any]:
 
 def _node_affinity(args: Object, path: str) -> dict[str, Any]:
     path = f"{path}.addedAffinity"
-    added = mapping_of(args.get("addedAffinity") or {}, path)
-    known_only(added, path, (_REQUIRED, _PREFERRED))
+    added = expect_mapping(args.get("addedAffinity") or {}, path)
+    check_known_keys(added, path, (_REQUIRED, _PREFERRED))
     return {
-        "added_required": node_terms_of(added.get(_REQUIRED), f"{path}.{_REQUIRED}", strict=True),
-        "added_preferred": preferred_node_terms_of(added.get(_PREFERRED), f"{path}.{_PREFERRED}", strict=True),
+        "added_required": parse_node_terms(added.get(_REQUIRED), f"{path}.{_REQUIRED}", strict=True),
+        "added_preferred": parse_preferred_node_terms(added.get(_PREFERRED), f"{path}.{_PREFERRED}", strict=True),
     }
 
 
 def _fit(args: Object, path: str) -> dict[str, Any]:
-    groups = texts_of(args.get("ignoredResourceGroups"), f"{path}.ignoredResourceGroups")
+    groups = expect_strings(args.get("ignoredResourceGroups"), f"{path}.ignoredResourceGroups")
     for number, group in enumerate(groups):
         if "/" in group:
-            refuse(f"{path}.ignoredResourceGroups[{number}]", group, "a group name: the part before the '/'")
+            reject_field(f"{path}.ignoredResourceGroups[{number}]", group, "a group name: the part before the '/'")
     return {
         "strategy": _strategy(args.get("scoringStrategy"), f"{path}.scoringStrategy"),
-        "ignored": texts_of(args.get("ignoredResources"), f"{path}.ignoredResources"),
+        "ignored": expect_strings(args.get("ignoredResources"), f"{path}.ignoredResources"),
         "ignored_groups": groups,
     }
 
 
-def _strategy(found: object, path: str) -> Any:
-    content = mapping_of({} if found is None else found, path)
-    known_only(content, path, ("type", "resources", "requestedToCapacityRatio"))
+def _strategy(raw: object, path: str) -> Any:
+    content = expect_mapping({} if raw is None else raw, path)
+    check_known_keys(content, path, ("type", "resources", "requestedToCapacityRatio"))
     types = ("LeastAllocated", "MostAllocated", "RequestedToCapacityRatio")
-    kind = choice_of(content.get("type") or types[0], f"{path}.type", types)
+    kind = expect_choice(content.get("type") or types[0], f"{path}.type", types)
     resources = _resources(content.get("resources"), f"{path}.resources", 100)
     if kind == "LeastAllocated":
         return plugins.LeastAllocated(resources)
@@ -398,30 +398,30 @@ def _strategy(found: object, path: str) -> Any:
     return plugins.RequestedToCapacityRatio(resources, _shape(content.get("requestedToCapacityRatio"), ratio))
 
 
-def _resources(found: object, path: str, most: int) -> Weighted | None:
+def _resources(raw: object, path: str, max_weight: int) -> Weighted | None:
     """Return weights by resource, or None for the defaults. The order is kept, since float sums depend on it."""
     weights: Weighted = {}
-    for where, item in objects_of(found, path):
-        known_only(item, where, ("name", "weight"))
-        name = text_of(item.get("name"), f"{where}.name")
+    for item_path, item in iter_objects(raw, path):
+        check_known_keys(item, item_path, ("name", "weight"))
+        name = expect_string(item.get("name"), f"{item_path}.name")
         if name in weights:
-            refuse(f"{where}.name", name, "each resource at most once")
-        weights[name] = whole_of(item.get("weight") or 1, f"{where}.weight", 0, most)
+            reject_field(f"{item_path}.name", name, "each resource at most once")
+        weights[name] = expect_integer(item.get("weight") or 1, f"{item_path}.weight", 0, max_weight)
     return weights or None
 
 
-def _shape(found: object, path: str) -> tuple[tuple[int, int], ...]:
-    content = mapping_of(found, path)
-    known_only(content, path, ("shape",))
+def _shape(raw: object, path: str) -> tuple[tuple[int, int], ...]:
+    content = expect_mapping(raw, path)
+    check_known_keys(content, path, ("shape",))
     points: list[tuple[int, int]] = []
-    for where, item in objects_of(content.get("shape"), f"{path}.shape"):
-        known_only(item, where, ("utilization", "score"))
-        least = points[-1][0] + 1 if points else 0
+    for item_path, item in iter_objects(content.get("shape"), f"{path}.shape"):
+        check_known_keys(item, item_path, ("utilization", "score"))
+        minimum = points[-1][0] + 1 if points else 0
         # Go omits zero values from JSON.
         x, y = (item.get(key, 0) for key in ("utilization", "score"))
-        points.append((whole_of(x, f"{where}.utilization", least, 100), whole_of(y, f"{where}.score", 0, 10)))
+        points.append((expect_integer(x, f"{item_path}.utilization", minimum, 100), expect_integer(y, f"{item_path}.score", 0, 10)))
     if not points:
-        refuse(f"{path}.shape", content.get("shape"), "at least one point")
+        reject_field(f"{path}.shape", content.get("shape"), "at least one point")
     return tuple(points)
 
 
@@ -431,50 +431,50 @@ def _balance(args: Object, path: str) -> dict[str, Any]:
 
 def _spread(args: Object, path: str) -> dict[str, Any]:
     constraints = [
-        _default_constraint(item, where)
-        for where, item in objects_of(args.get("defaultConstraints"), f"{path}.defaultConstraints")
+        _default_constraint(item, item_path)
+        for item_path, item in iter_objects(args.get("defaultConstraints"), f"{path}.defaultConstraints")
     ]
-    kind = choice_of(args.get("defaultingType") or "System", f"{path}.defaultingType", ("System", "List"))
+    kind = expect_choice(args.get("defaultingType") or "System", f"{path}.defaultingType", ("System", "List"))
     if kind == "System" and constraints:
-        refuse(f"{path}.defaultingType", kind, "List, because defaultConstraints is set")
+        reject_field(f"{path}.defaultingType", kind, "List, because defaultConstraints is set")
     pairs = [(constraint.topology_key, constraint.hard) for constraint in constraints]
     for number, pair in enumerate(pairs):
         if pair in pairs[:number]:
-            refuse(f"{path}.defaultConstraints[{number}]", pair[0], "each topologyKey once for each whenUnsatisfiable")
+            reject_field(f"{path}.defaultConstraints[{number}]", pair[0], "each topologyKey once for each whenUnsatisfiable")
     return {"defaults": None if kind == "System" else tuple(constraints)}
 
 
 def _default_constraint(item: Object, path: str) -> SpreadConstraint:
-    known_only(item, path, _CONSTRAINT)
+    check_known_keys(item, path, _CONSTRAINT)
     if item.get("labelSelector") is not None:
-        refuse(f"{path}.labelSelector", item["labelSelector"], "none: it is derived from the pod's services and owner")
-    return spread_constraint_of(item, path)
+        reject_field(f"{path}.labelSelector", item["labelSelector"], "none: it is derived from the pod's services and owner")
+    return parse_spread_constraint(item, path)
 
 
 def _inter_pod_affinity(args: Object, path: str) -> dict[str, Any]:
     weight = args.get("hardPodAffinityWeight", 1)
     return {
-        "hard_weight": whole_of(weight, f"{path}.hardPodAffinityWeight", 0, 100),
+        "hard_weight": expect_integer(weight, f"{path}.hardPodAffinityWeight", 0, 100),
         "ignore_preferred_of_existing": _flag(args, "ignorePreferredTermsOfExistingPods", path),
     }
 
 
 def _preemption(args: Object, path: str) -> dict[str, Any]:
-    percent = whole_of(args.get("minCandidateNodesPercentage", 10), f"{path}.minCandidateNodesPercentage", 0, 100)
-    least = whole_of(args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, _MOST)
-    if percent == least == 0:
-        refuse(path, dict(args), "minCandidateNodesPercentage or minCandidateNodesAbsolute above 0")
-    return {"candidate_percent": percent, "candidates": least}
+    percent = expect_integer(args.get("minCandidateNodesPercentage", 10), f"{path}.minCandidateNodesPercentage", 0, 100)
+    absolute = expect_integer(args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, _INT32_MAX)
+    if percent == absolute == 0:
+        reject_field(path, dict(args), "minCandidateNodesPercentage or minCandidateNodesAbsolute above 0")
+    return {"candidate_percent": percent, "candidates": absolute}
 
 
 def _flag(args: Object, key: str, path: str) -> bool:
-    found = args.get(key, False)
-    if not isinstance(found, bool):
-        refuse(f"{path}.{key}", found, "true or false")
-    return found
+    raw = args.get(key, False)
+    if not isinstance(raw, bool):
+        reject_field(f"{path}.{key}", raw, "true or false")
+    return raw
 
 
-def _in(path: str, key: str) -> str:
+def _join_path(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key
 
 

@@ -90,11 +90,11 @@ class Evaluation:
         """
         counts: Counter[str] = Counter()
         if self.prefilter is not None:
-            counts[self.prefilter.told] = int((self.prefilter.outside & self.alive).sum())
-        for index, refusal in self.refusals:
-            counts[refusal.reason] += int((refusal.nodes & (self.refused_by == index)).sum())
-        told = [(reason, nodes) for reason, nodes in counts.items() if nodes]
-        return dict(sorted(told, key=lambda item: (-item[1], item[0])))
+            counts[self.prefilter.message] = int((self.prefilter.outside & self.alive).sum())
+        for index, rejection in self.refusals:
+            counts[rejection.reason] += int((rejection.nodes & (self.refused_by == index)).sum())
+        entries = [(reason, nodes) for reason, nodes in counts.items() if nodes]
+        return dict(sorted(entries, key=lambda item: (-item[1], item[0])))
 
     def message(self) -> str:
         """Summarize the result in the format of kube-scheduler's FailedScheduling event.
@@ -108,8 +108,8 @@ class Evaluation:
             return self.gate
         if self.prefilter is not None and self.prefilter.reason:
             return fit_message(0, int(self.alive.sum()), [self.prefilter.reason])
-        told = sorted(f"{count} {reason}" for reason, count in self.reasons().items())
-        return fit_message(int(self.feasible.sum()), int(self.alive.sum()), told)
+        entries = sorted(f"{count} {reason}" for reason, count in self.reasons().items())
+        return fit_message(int(self.feasible.sum()), int(self.alive.sum()), entries)
 
 
 class Eviction(NamedTuple):

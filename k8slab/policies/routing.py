@@ -23,7 +23,7 @@ from k8slab.policies.plugins import Filter, Score
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption, Preemption
 from k8slab.policies.results import Evaluation
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserFilter
 from k8slab.units import counted, joined
@@ -52,7 +52,7 @@ class RoutedPolicy(Policy):
             Each has its own `scheduler_name`. The first gives the policy its name.
         """
         routes = tuple(profiles)
-        names = [one.scheduler_name for one in routes]
+        names = [profile.scheduler_name for profile in routes]
         if not names or not all(names) or len(set(names)) < len(names):
             raise InputError("a routed policy needs at least one profile, each with its own scheduler_name")
         first = routes[0]
@@ -64,8 +64,8 @@ class RoutedPolicy(Policy):
             filters=first.filters,
             scores=first.scores,
             ties=first.ties,
-            post_filter=next((one.post_filter for one in routes if one.post_filter is not None), None),
-            sampling=next((one.sampling for one in routes if one.sampling is not None), None),
+            post_filter=next((profile.post_filter for profile in routes if profile.post_filter is not None), None),
+            sampling=next((profile.sampling for profile in routes if profile.sampling is not None), None),
             scheduler_name=first.scheduler_name,
             routes=routes,
         )
@@ -78,7 +78,7 @@ class RoutedPolicy(Policy):
 
     def for_scheduler(self, name: str | None) -> Policy:
         """Return the profile that places pods whose schedulerName is `name`."""
-        return next((one for one in self.routes if one.scheduler_name == (name or DEFAULT_NAME)), self.routes[0])
+        return next((profile for profile in self.routes if profile.scheduler_name == (name or DEFAULT_NAME)), self.routes[0])
 
     def profile_indices(self, pods: PodColumns) -> Ints:
         names = _scheduler_column(pods)
@@ -95,79 +95,79 @@ class RoutedPolicy(Policy):
         return self if len(used) > 1 else self.routes[used.max(initial=0)]
 
     def for_nodes(self, nodes: NodeColumns) -> Policy:
-        return self if self.sampling is None else self.map_profiles(lambda one: one.for_nodes(nodes))
+        return self if self.sampling is None else self.map_profiles(lambda profile: profile.for_nodes(nodes))
 
-    def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> Snapshot:
-        plugins = [item for one in self.routes for item in (*one.filters, *(score for score, _ in one.scores))]
-        return Snapshot(nodes, pods, plugins)
+    def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
+        plugins = [item for profile in self.routes for item in (*profile.filters, *(score for score, _ in profile.scores))]
+        return SchedulingSnapshot(nodes, pods, plugins)
 
-    def judge(self, snapshot: Snapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
+    def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
         return self.for_pod(snapshot.pods, pod).judge(snapshot, pod, seed=seed, ties=ties or self.ties)
 
     def preempt(
-        self, snapshot: Snapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None
+        self, snapshot: SchedulingSnapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None
     ) -> Preemption:
         return self.for_pod(snapshot.pods, pod).preempt(snapshot, pod, judged, seed=seed, ties=ties or self.ties)
 
     # -- variations ------------------------------------------------------------
 
     def map_profiles(self, change: Callable[[Policy], Policy]) -> Policy:
-        changed = [change(one) for one in self.routes]
+        changed = [change(profile) for profile in self.routes]
         if all(new is old for new, old in zip(changed, self.routes, strict=True)):
             return self
-        name = next((one.name for one in changed if one.name != self.name), self.name)
-        return self.of(one.renamed(name) for one in changed)
+        name = next((profile.name for profile in changed if profile.name != self.name), self.name)
+        return self.of(profile.renamed(name) for profile in changed)
 
     def with_score(self, plugin: Score | str, weight: float | None = None) -> Policy:
-        return self.map_profiles(lambda one: one.with_score(plugin, weight))
+        return self.map_profiles(lambda profile: profile.with_score(plugin, weight))
 
     def with_filter(self, plugin: UserFilter | Filter) -> Policy:
-        return self.map_profiles(lambda one: one.with_filter(plugin))
+        return self.map_profiles(lambda profile: profile.with_filter(plugin))
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
         # If no profile has the plugin, the first one raises UnknownName.
-        users = [one for one in self.routes if any(score.name == plugin for score, _ in one.scores)] or self.routes
-        return self.map_profiles(lambda one: one.with_weight(plugin, weight) if one in users else one)
+        users = [profile for profile in self.routes if any(score.name == plugin for score, _ in profile.scores)] or self.routes
+        return self.map_profiles(lambda profile: profile.with_weight(plugin, weight) if profile in users else profile)
 
     def without(self, plugin: str) -> Policy:
-        users = [one for one in self.routes if plugin in one.plugin_names] or self.routes
-        return self.map_profiles(lambda one: one.without(plugin) if one in users else one)
+        users = [profile for profile in self.routes if plugin in profile.plugin_names] or self.routes
+        return self.map_profiles(lambda profile: profile.without(plugin) if profile in users else profile)
 
     def with_post_filter(self, plugin: DefaultPreemption | None) -> Policy:
-        return self.map_profiles(lambda one: one.with_post_filter(plugin))
+        return self.map_profiles(lambda profile: profile.with_post_filter(plugin))
 
     def sampled(self, percentage: int = 0, *, at_least: int = 100) -> Policy:
-        return self.map_profiles(lambda one: one.sampled(percentage, at_least=at_least))
+        return self.map_profiles(lambda profile: profile.sampled(percentage, at_least=at_least))
 
     def with_ties(self, ties: Ties) -> Policy:
-        return self.map_profiles(lambda one: one.with_ties(ties))
+        return self.map_profiles(lambda profile: profile.with_ties(ties))
 
     def renamed(self, name: str) -> Policy:
-        return replace(self, name=name, routes=tuple(one.renamed(name) for one in self.routes))
+        return replace(self, name=name, routes=tuple(profile.renamed(name) for profile in self.routes))
 
     # -- description -----------------------------------------------------------
 
     @property
     def plugin_names(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(name for one in self.routes for name in one.plugin_names))
+        return tuple(dict.fromkeys(name for profile in self.routes for name in profile.plugin_names))
 
     @property
     def checks_fit(self) -> bool:
-        return all(one.checks_fit for one in self.routes)
+        return all(profile.checks_fit for profile in self.routes)
 
     @property
     def may_overfill(self) -> bool:
-        return any(one.may_overfill for one in self.routes)
+        return any(profile.may_overfill for profile in self.routes)
 
     def arguments(self) -> dict[str, Any]:
-        profiles = [{"scheduler_name": one.scheduler_name, **one.arguments()} for one in self.routes]
+        profiles = [{"scheduler_name": profile.scheduler_name, **profile.arguments()} for profile in self.routes]
         return {**super().arguments(), "profiles": profiles}
 
     def __repr__(self) -> str:
-        return f"<Policy {self.name}: profiles {', '.join(one.scheduler_name for one in self.routes)}>"
+        return f"<Policy {self.name}: profiles {', '.join(profile.scheduler_name for profile in self.routes)}>"
 
     def _repr_html_(self) -> str:
-        tables = "".join(one.renamed(one.scheduler_name)._repr_html_() for one in self.routes)
+        tables = "".join(profile.renamed(profile.scheduler_name)._repr_html_() for profile in self.routes)
         return f"<p><b>{escape(self.name)}</b>: {escape(self.summary)}</p>{tables}"
 
 
@@ -182,7 +182,7 @@ class LabeledPods(Protocol):
 
 def scheduler_names(policies: Iterable[Policy]) -> tuple[str, ...]:
     """Return the schedulers whose pods a reader should load for these policies."""
-    names = [one.scheduler_name for policy in policies for one in policy.profiles if one.scheduler_name]
+    names = [profile.scheduler_name for policy in policies for profile in policy.profiles if profile.scheduler_name]
     return tuple(dict.fromkeys([DEFAULT_NAME, *names]))
 
 
@@ -199,7 +199,7 @@ def count_schedulers(pods: LabeledPods) -> Counter[str]:
 
 def missing_profile_notices(policy: Policy, counts: Mapping[str, int]) -> tuple[Notice, ...]:
     """Return a notice for each scheduler in `counts` that has no profile. Built-in policies serve all schedulers."""
-    known = {one.scheduler_name for one in policy.profiles}
+    known = {profile.scheduler_name for profile in policy.profiles}
     return tuple(
         Notice(
             "no-profile",

@@ -41,26 +41,26 @@ class Sampling:
     at_least: int = 100
 
     def __post_init__(self) -> None:
-        for name, given, least, most in (
+        for name, value, minimum, maximum in (
             ("percentage", self.percentage, 0, 100),
             ("at_least", self.at_least, 1, 2**31 - 1),
         ):
-            whole = is_integer(given)
-            if not whole or not least <= given <= most:
-                limits = "0 to 100" if most == 100 else "1 or more"
-                raise InputError(f"sampled: {name} is {given!r}; expected an integer, {limits}")
+            integral = is_integer(value)
+            if not integral or not minimum <= value <= maximum:
+                limits = "0 to 100" if maximum == 100 else "1 or more"
+                raise InputError(f"sampled: {name} is {value!r}; expected an integer, {limits}")
 
     def arguments(self) -> dict[str, Any]:
         """Return the settings, for manifests."""
         return {"percentage": int(self.percentage), "at_least": int(self.at_least)}
 
-    def wanted(self, nodes: int) -> int:
+    def nodes_to_find(self, nodes: int) -> int:
         """Return the number of feasible nodes that ends a search over `nodes` nodes."""
         if nodes < self.at_least:
             return nodes
         return max(nodes * (self.percentage or max(5, 50 - nodes // 125)) // 100, int(self.at_least))
 
-    def look(self, order: Ints, feasible: Mask, start: int, among: Mask | None = None) -> tuple[Mask, int]:
+    def search(self, order: Ints, feasible: Mask, start: int, eligible: Mask | None = None) -> tuple[Mask, int]:
         """Return the visited nodes, bool[N], and the start of the next search.
 
         order    : int64[M]  see `node_order`
@@ -68,13 +68,13 @@ class Sampling:
         start    : the position in `order` of the first node to visit
         eligible : bool[N]   the nodes that PreFilter left; None for all
         """
-        places = order if among is None else order[among[order]]
-        turned = np.roll(places, -(start % max(len(places), 1)))
+        candidates = order if eligible is None else order[eligible[order]]
+        rotated = np.roll(candidates, -(start % max(len(candidates), 1)))
         # The search ends at the first surplus feasible node, which is not counted. Rejected nodes before it are.
-        count = int(np.searchsorted(np.cumsum(feasible[turned]), self.wanted(len(places)), side="right"))
-        looked_at = np.zeros(len(feasible), dtype=np.bool_)
-        looked_at[turned[:count]] = True
-        return looked_at, (start + count) % max(len(order), 1)
+        count = int(np.searchsorted(np.cumsum(feasible[rotated]), self.nodes_to_find(len(candidates)), side="right"))
+        visited = np.zeros(len(feasible), dtype=np.bool_)
+        visited[rotated[:count]] = True
+        return visited, (start + count) % max(len(order), 1)
 
 
 def node_order(nodes: NodeColumns) -> Ints:
@@ -86,13 +86,13 @@ def node_order(nodes: NodeColumns) -> Ints:
     numbers: dict[tuple[str, str], int] = {}
     keys = list(zip(_values(nodes, _REGION), _values(nodes, _ZONE), strict=True))
     zone = np.array([numbers.setdefault(keys[row], len(numbers)) for row in rows.tolist()])
-    place = np.zeros(len(rows), dtype=np.int64)
+    position = np.zeros(len(rows), dtype=np.int64)
     for number in range(len(numbers)):
-        mine = zone == number
-        place[mine] = np.arange(mine.sum())
-    return np.asarray(rows[np.lexsort((zone, place))] if len(rows) else rows, dtype=np.int64)
+        in_zone = zone == number
+        position[in_zone] = np.arange(in_zone.sum())
+    return np.asarray(rows[np.lexsort((zone, position))] if len(rows) else rows, dtype=np.int64)
 
 
 def _values(nodes: NodeColumns, keys: tuple[str, str]) -> list[str]:
     first, second = ((nodes.labels.get(key) or Codes.none(len(nodes))).to_array() for key in keys)
-    return [(other if own is None else own) or "" for own, other in zip(first, second, strict=True)]
+    return [(fallback if preferred is None else preferred) or "" for preferred, fallback in zip(first, second, strict=True)]

@@ -25,7 +25,7 @@ from k8slab.policies.sampling import node_order
 
 
 @dataclass(frozen=True, eq=False)
-class Kin:
+class SelectorClasses:
     """The G selector equivalence classes of a snapshot's pods, one row per class.
 
     terminating : bool[G]  topology spread does not count terminating pods
@@ -35,17 +35,17 @@ class Kin:
     namespaces: Codes[str]
     specs: Codes[PodSpec]
     tolerations: Codes[Tolerations]
-    leaving: Mask
+    terminating: Mask
     labels: Mapping[str, Codes[str]]
     # Cached, because hundreds of classes evaluate the same selectors.
     _selected: dict[Selector | None, Mask] = field(default_factory=dict)
 
     def __len__(self) -> int:
-        return len(self.leaving)
+        return len(self.terminating)
 
-    def spec(self, kin: int) -> PodSpec:
+    def spec(self, class_id: int) -> PodSpec:
         """Return the spec shared by the pods of a class."""
-        return self.specs[kin] or PLAIN
+        return self.specs[class_id] or PLAIN
 
     def selected(self, selector: Selector | None) -> Mask:
         """Return which classes, bool[G], match a selector."""
@@ -53,32 +53,32 @@ class Kin:
             self._selected[selector] = selector_mask(selector, self.labels, len(self))
         return self._selected[selector]
 
-    def in_namespaces(self, wanted: Callable[[str], bool]) -> Mask:
+    def in_namespaces(self, predicate: Callable[[str], bool]) -> Mask:
         """Return which classes, bool[G], are in a namespace that satisfies the predicate."""
-        return np.array([*map(wanted, self.namespaces.values), False], dtype=np.bool_)[self.namespaces.codes]
+        return np.array([*map(predicate, self.namespaces.values), False], dtype=np.bool_)[self.namespaces.codes]
 
     @classmethod
-    def of(cls, parts: list[PodColumns], keys: set[str]) -> tuple[Kin, npt.NDArray[np.int32]]:
+    def from_pods(cls, parts: list[PodColumns], keys: set[str]) -> tuple[SelectorClasses, npt.NDArray[np.int32]]:
         """Return the classes of the concatenated pod sets, and the class of each pod, int32[P]."""
-        namespaces, specs = _joined(p.namespaces for p in parts), _joined(p.specs for p in parts)
-        tolerations = _joined(p.tolerations for p in parts)
-        leaving = np.concatenate([part.leaving for part in parts]) > 0
-        labels = {key: _joined(p.labels.get(key) or Codes.none(len(p)) for p in parts) for key in sorted(keys)}
+        namespaces, specs = _concatenate(p.namespaces for p in parts), _concatenate(p.specs for p in parts)
+        tolerations = _concatenate(p.tolerations for p in parts)
+        terminating = np.concatenate([part.leaving for part in parts]) > 0
+        labels = {key: _concatenate(p.labels.get(key) or Codes.none(len(p)) for p in parts) for key in sorted(keys)}
         codes = [column.codes for column in (namespaces, specs, tolerations, *labels.values())]
-        number, first = numbered([*codes, leaving])
+        number, first = number_distinct_rows([*codes, terminating])
         distinct = {key: column.take(first) for key, column in labels.items()}
-        kin = cls(namespaces.take(first), specs.take(first), tolerations.take(first), leaving[first], distinct)
-        return kin, number
+        classes = cls(namespaces.take(first), specs.take(first), tolerations.take(first), terminating[first], distinct)
+        return classes, number
 
 
-def _joined(columns: Iterable[Codes[Any]]) -> Codes[Any]:
+def _concatenate(columns: Iterable[Codes[Any]]) -> Codes[Any]:
     first, *rest = columns
     for other in rest:
         first = first.joined(other)
     return first
 
 
-def numbered(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], Ints]:
+def number_distinct_rows(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], Ints]:
     """Number the distinct rows. Return each row's number, int32[P], and each number's first row, int64[G]."""
     count = len(columns[0])
     number = np.zeros(count, dtype=np.int64)
@@ -90,15 +90,15 @@ def numbered(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], In
     return number.astype(np.int32), first
 
 
-def alike(pods: PodColumns) -> npt.NDArray[np.int32]:
+def filter_classes(pods: PodColumns) -> npt.NDArray[np.int32]:
     """Return class numbers, int32[P], that are equal for pods that no built-in filter can distinguish."""
     codes = [pods.tolerations.codes, pods.specs.codes, pods.namespaces.codes]
     labels = [column.codes for column in pods.labels.values()]
-    return numbered([pods.priority, *pods.requests.T, *codes, *labels])[0]
+    return number_distinct_rows([pods.priority, *pods.requests.T, *codes, *labels])[0]
 
 
 @dataclass(eq=False)
-class Counter:
+class DomainCounter:
     """The number of matching pods in each topology domain.
 
     amounts    : int64[D]  the count per domain
@@ -111,24 +111,24 @@ class Counter:
     amounts: Ints
     domain: npt.NDArray[np.int32]
     gain: Ints
-    told: Ints
+    trial_gain: Ints
 
 
 @dataclass(frozen=True, eq=False)
-class Guest:
+class ResidentPod:
     """A pod on a node, either bound from the start or assumed since: a potential preemption victim."""
 
-    crowd: Crowd
+    pod_set: PodSet
     row: int
 
     @property
     def name(self) -> str:
         """The name as stored in the columns, which may have a namespace prefix."""
-        return self.crowd.pods.names[self.row]
+        return self.pod_set.pods.names[self.row]
 
     @property
     def namespace(self) -> str:
-        return self.crowd.pods.namespaces[self.row] or ""
+        return self.pod_set.pods.namespaces[self.row] or ""
 
     @property
     def bare_name(self) -> str:
@@ -137,24 +137,24 @@ class Guest:
 
     @property
     def labels(self) -> dict[str, str]:
-        return self.crowd.pods.labels_of(self.row)
+        return self.pod_set.pods.labels_of(self.row)
 
     @property
     def priority(self) -> int:
-        return int(self.crowd.pods.priority[self.row])
+        return int(self.pod_set.pods.priority[self.row])
 
     @property
     def started_ns(self) -> int:
         """The start time. `NOT_STARTED` sorts last."""
-        return int(self.crowd.pods.started_ns[self.row])
+        return int(self.pod_set.pods.started_ns[self.row])
 
     @property
-    def leaving(self) -> int:
+    def terminating(self) -> int:
         """The termination state, as an index into `LEAVING`."""
-        return int(self.crowd.pods.leaving[self.row])
+        return int(self.pod_set.pods.leaving[self.row])
 
 
-class Crowd:
+class PodSet:
     """The pending, bound or nominated pods of a snapshot, with the amounts that they are charged.
 
     selector_class : int32[P]  see SelectorClasses; empty if no plugin needs the classes
@@ -162,7 +162,7 @@ class Crowd:
 
     def __init__(self, pods: PodColumns, schema: ResourceSchema) -> None:
         self.pods = pods
-        self.kin: npt.NDArray[np.int32] = np.zeros(0, dtype=np.int32)
+        self.selector_class: npt.NDArray[np.int32] = np.zeros(0, dtype=np.int32)
         tables = np.zeros((3, len(pods.specs.values) + 1, len(schema)), dtype=np.int64)
         for code, spec in enumerate(pods.specs.values):
             for item in spec.adjustments:
@@ -186,8 +186,8 @@ class Crowd:
         """Return the pod's request, int64[R], as NodeResourcesFit's score counts it."""
         return self._amount(2, pod)
 
-    def _amount(self, which: int, pod: int) -> Ints:
-        return np.asarray(self.pods.requests[pod] + self._tables[which, self.pods.specs.codes[pod]])
+    def _amount(self, table: int, pod: int) -> Ints:
+        return np.asarray(self.pods.requests[pod] + self._tables[table, self.pods.specs.codes[pod]])
 
     def amounts(self, pods: Ints) -> tuple[Ints, Ints, Ints]:
         """Return `held`, `nonzero` and `scored` for these pods, int64[P, R] each."""
@@ -201,7 +201,7 @@ class Crowd:
         return np.asarray(self._tables[0][codes]), np.asarray(self._tables[1][codes])
 
 
-class Snapshot:
+class SchedulingSnapshot:
     """The cluster as a scheduling cycle sees it, like kube-scheduler's snapshot.
 
     `assume`, `forget` and `evict` update the snapshot. The constructor's arguments are never modified.
@@ -236,9 +236,9 @@ class Snapshot:
 
     def __init__(self, nodes: NodeColumns, pods: PodColumns, plugins: Iterable[Any] = ()) -> None:
         self.nodes = nodes
-        self.incoming = Crowd(pods, nodes.schema)
-        self._counters: dict[Hashable, Counter] = {}
-        self._counters_of: dict[int, list[Counter]] = {}
+        self.incoming = PodSet(pods, nodes.schema)
+        self._counters: dict[Hashable, DomainCounter] = {}
+        self._counters_by_class: dict[int, list[DomainCounter]] = {}
         self._prepared: dict[Any, Any] = {}
         self.devices: Any = None
         self.allowed = {budget: budget.allowed for budget in nodes.objects.budgets}
@@ -246,22 +246,22 @@ class Snapshot:
         self.search_start = 0
         self.seed = 0
         nominated = PlacedPods.none(nodes.schema) if nodes.nominated is None else nodes.nominated
-        self.nominated = Crowd(nominated.pods, nodes.schema)
-        self._promised: dict[int, list[int]] = {}
+        self.nominated = PodSet(nominated.pods, nodes.schema)
+        self._nominees_by_node: dict[int, list[int]] = {}
         for row, node in enumerate(nominated.node_rows.tolist()):
-            self._promised.setdefault(node, []).append(row)
+            self._nominees_by_node.setdefault(node, []).append(row)
         self._port_rows = {port: row for row, port in enumerate(self._all_ports())}
         self.ports = self._used_ports()
         requested, self.nonzero = self._charged(nodes.requested)
         self.nodes = replace(nodes, requested=requested)
-        self._arrived: list[tuple[Ints, Ints]] = []
-        self._listed: dict[int, list[int]] = {}
+        self._assumed_batches: list[tuple[Ints, Ints]] = []
+        self._assumed_by_node: dict[int, list[int]] = {}
         self._evicted: set[int] = set()
-        relational = dict.fromkeys(item for item in plugins if hasattr(item, "prepare"))
-        concerned = [item for item in relational if not item.idle(self)]
-        if concerned:
-            self.kin = self._number_kins({key for item in concerned for key in item.label_keys(self)})
-        for item in concerned:
+        stateful = dict.fromkeys(item for item in plugins if hasattr(item, "prepare"))
+        active = [item for item in stateful if not item.idle(self)]
+        if active:
+            self.selector_classes = self._build_classes({key for item in active for key in item.label_keys(self)})
+        for item in active:
             self._prepared[item] = item.prepare(self)
 
     # -- pod sets -------------------------------------------------------------
@@ -283,28 +283,28 @@ class Snapshot:
         return PlacedPods.none(self.nodes.schema) if self.nodes.bound is None else self.nodes.bound()
 
     @cached_property
-    def bound(self) -> Crowd:
+    def bound(self) -> PodSet:
         """The bound pods, with the amounts that they are charged."""
-        return Crowd(self.placed.pods, self.nodes.schema)
+        return PodSet(self.placed.pods, self.nodes.schema)
 
     @cached_property
     def search_order(self) -> Ints:
         """int64[M]: the order in which a sampling policy visits the nodes."""
         return node_order(self.nodes)
 
-    def _number_kins(self, keys: set[str]) -> Kin:
-        crowds = (self.bound, self.nominated, self.incoming)
-        kin, number = Kin.of([crowd.pods for crowd in crowds], keys)
+    def _build_classes(self, keys: set[str]) -> SelectorClasses:
+        pod_sets = (self.bound, self.nominated, self.incoming)
+        classes, number = SelectorClasses.from_pods([pod_set.pods for pod_set in pod_sets], keys)
         start = 0
-        for crowd in crowds:
-            crowd.kin = number[start : start + len(crowd.pods)]
-            start += len(crowd.pods)
-        return kin
+        for pod_set in pod_sets:
+            pod_set.selector_class = number[start : start + len(pod_set.pods)]
+            start += len(pod_set.pods)
+        return classes
 
     @property
-    def incoming_kin(self) -> list[int]:
+    def incoming_classes(self) -> list[int]:
         """The selector classes that contain pods to schedule."""
-        return [int(kin) for kin in np.unique(self.incoming.kin)]
+        return [int(class_id) for class_id in np.unique(self.incoming.selector_class)]
 
     def prepared(self, plugin: object) -> Any:
         """Return the result of a plugin's `prepare`, or None if the plugin is idle."""
@@ -318,9 +318,9 @@ class Snapshot:
         domains: tuple[npt.NDArray[np.int32], int],
         gain: npt.NDArray[Any],
         *,
-        counting: Callable[[], Mask] | None = None,
-        told: npt.NDArray[Any] | None = None,
-    ) -> Counter:
+        node_filter: Callable[[], Mask] | None = None,
+        trial_gain: npt.NDArray[Any] | None = None,
+    ) -> DomainCounter:
         """Return the counter with this identity, creating it if necessary.
 
         domains          : each node's domain, int32[N] with -1 for none, and the number of domains
@@ -328,31 +328,31 @@ class Snapshot:
         node_filter      : returns bool[N], the nodes to include
         """
         if identity not in self._counters:
-            counts = self.nodes.alive if counting is None else self.nodes.alive & counting()
-            domain = np.where(counts, domains[0], -1).astype(np.int32)
-            each = np.asarray(gain, dtype=np.int64)
-            again = each if told is None else np.asarray(told, dtype=np.int64)
-            counter = Counter(np.zeros(domains[1], dtype=np.int64), domain, each, again)
+            included = self.nodes.alive if node_filter is None else self.nodes.alive & node_filter()
+            domain = np.where(included, domains[0], -1).astype(np.int32)
+            gains = np.asarray(gain, dtype=np.int64)
+            trial_gains = gains if trial_gain is None else np.asarray(trial_gain, dtype=np.int64)
+            counter = DomainCounter(np.zeros(domains[1], dtype=np.int64), domain, gains, trial_gains)
             self._fill(counter)
             self._counters[identity] = counter
         return self._counters[identity]
 
-    def _fill(self, counter: Counter) -> None:
+    def _fill(self, counter: DomainCounter) -> None:
         if len(self.placed.pods) and counter.gain.any():
-            self._tally(counter, self.bound.kin, self.placed.node_rows)
+            self._tally(counter, self.bound.selector_class, self.placed.node_rows)
 
     @staticmethod
-    def _tally(counter: Counter, kins: npt.NDArray[np.int32], node_rows: Ints) -> None:
-        here, each = counter.domain[node_rows], counter.gain[kins]
-        counted = (here >= 0) & (each != 0)
-        np.add.at(counter.amounts, here[counted], each[counted])
+    def _tally(counter: DomainCounter, class_ids: npt.NDArray[np.int32], node_rows: Ints) -> None:
+        domains, gains = counter.domain[node_rows], counter.gain[class_ids]
+        counted = (domains >= 0) & (gains != 0)
+        np.add.at(counter.amounts, domains[counted], gains[counted])
 
     def domains(self, key: str) -> Codes[str]:
         """Return each node's value of a label."""
         return self.nodes.labels.get(key) or Codes.none(len(self.nodes))
 
     @property
-    def counters(self) -> tuple[Counter, ...]:
+    def counters(self) -> tuple[DomainCounter, ...]:
         """All registered counters."""
         return tuple(self._counters.values())
 
@@ -383,7 +383,7 @@ class Snapshot:
 
     def conflicting(self, spec: PodSpec) -> Ints:
         """Return the rows of `ports` that conflict with the host ports of a spec."""
-        rows = [row for port, row in self._port_rows.items() if any(port.conflicts(own) for own in spec.ports)]
+        rows = [row for port, row in self._port_rows.items() if any(port.conflicts(requested) for requested in spec.ports)]
         return np.array(rows, dtype=np.int64)
 
     def port_rows(self, spec: PodSpec) -> Ints:
@@ -395,9 +395,9 @@ class Snapshot:
     def assume(self, pod: int, node_row: int) -> None:
         """Charge a pending pod to a node, as if it were bound."""
         self._move(self.incoming, pod, node_row, 1)
-        came = np.array([pod])
-        self._arrived.append((came, np.array([node_row])))
-        self.end_promises(came)
+        pod_rows = np.array([pod])
+        self._assumed_batches.append((pod_rows, np.array([node_row])))
+        self.clear_nominations(pod_rows)
 
     def assume_all(self, pods: Ints, node_rows: Ints) -> None:
         """Assume many pods at once, with the same result as calling `assume` in order."""
@@ -406,24 +406,24 @@ class Snapshot:
             for pod, node_row in zip(pods.tolist(), node_rows.tolist(), strict=True):
                 self.assume(pod, node_row)
             return
-        crowd = self.incoming
+        pod_set = self.incoming
         if self.devices is not None:
-            self.devices.add_all(crowd, pods, node_rows)
-        requests = np.ascontiguousarray(crowd.pods.requests[pods].T)
-        extras = crowd.extras(pods) if crowd.adjusted else ()
-        for which, amounts in enumerate((self.nodes.requested, self.nonzero)):
-            charge = requests + extras[which].T if extras else requests
+            self.devices.add_all(pod_set, pods, node_rows)
+        requests = np.ascontiguousarray(pod_set.pods.requests[pods].T)
+        extras = pod_set.extras(pods) if pod_set.adjusted else ()
+        for table, amounts in enumerate((self.nodes.requested, self.nonzero)):
+            charge = requests + extras[table].T if extras else requests
             for row in range(len(amounts)):
                 np.add.at(amounts[row], node_rows, charge[row])
-        for code, spec in enumerate(crowd.pods.specs.values):
+        for code, spec in enumerate(pod_set.pods.specs.values):
             if spec.ports:
-                there = node_rows[crowd.pods.specs.codes[pods] == code]
+                port_nodes = node_rows[pod_set.pods.specs.codes[pods] == code]
                 for port in spec.ports:
-                    self.ports[self._port_rows[port], there] = True
+                    self.ports[self._port_rows[port], port_nodes] = True
         for counter in self._counters.values():
-            self._tally(counter, crowd.kin[pods], node_rows)
-        self._arrived.append((pods, node_rows))
-        self.end_promises(pods)
+            self._tally(counter, pod_set.selector_class[pods], node_rows)
+        self._assumed_batches.append((pods, node_rows))
+        self.clear_nominations(pods)
 
     def forget(self, pod: int, node_row: int) -> None:
         """Remove an assumed pod from its node."""
@@ -435,20 +435,20 @@ class Snapshot:
         self._move(self.bound, bound_row, int(self.placed.node_rows[bound_row]), -1)
         self._evicted.add(bound_row)
 
-    def guests(self, node_row: int) -> list[Guest]:
+    def residents(self, node_row: int) -> list[ResidentPod]:
         """Return the pods on a node: the bound pods, then the assumed pods in order."""
         order, start = self._by_node
         bound = order[start[node_row] : start[node_row + 1]].tolist()
-        there = [Guest(self.bound, row) for row in bound if row not in self._evicted]
-        return there + [Guest(self.incoming, pod) for pod in self._assumed().get(node_row, ())]
+        bound_pods = [ResidentPod(self.bound, row) for row in bound if row not in self._evicted]
+        return bound_pods + [ResidentPod(self.incoming, pod) for pod in self._assumed().get(node_row, ())]
 
     def _assumed(self) -> dict[int, list[int]]:
         """Return the assumed pods by node. The lists are built lazily, because few runs need them."""
-        for pods, node_rows in self._arrived:
+        for pods, node_rows in self._assumed_batches:
             for pod, node_row in zip(pods.tolist(), node_rows.tolist(), strict=True):
-                self._listed.setdefault(node_row, []).append(pod)
-        self._arrived.clear()
-        return self._listed
+                self._assumed_by_node.setdefault(node_row, []).append(pod)
+        self._assumed_batches.clear()
+        return self._assumed_by_node
 
     @cached_property
     def _by_node(self) -> tuple[Ints, Ints]:
@@ -458,9 +458,9 @@ class Snapshot:
         return order, np.searchsorted(rows[order], np.arange(len(self.nodes) + 1))
 
     @contextmanager
-    def trial(self, node_row: int) -> Iterator[Trial]:
+    def trial(self, node_row: int) -> Iterator[NodeTrial]:
         """Add and remove pods on one node temporarily. The snapshot is restored on exit."""
-        trial = Trial(self, node_row)
+        trial = NodeTrial(self, node_row)
         ports = self.ports[:, node_row].copy()
         try:
             yield trial
@@ -471,70 +471,70 @@ class Snapshot:
     def nominated_to(self, node_row: int, pod: int) -> list[int]:
         """Return the rows of the other pods nominated to a node whose priority is at least this pod's."""
         others, name = self.nominated.pods, self.pods.names[pod]
-        least, rows = self.pods.priority[pod], self._promised.get(node_row, [])
-        return [row for row in rows if others.priority[row] >= least and others.names[row] != name]
+        min_priority, rows = self.pods.priority[pod], self._nominees_by_node.get(node_row, [])
+        return [row for row in rows if others.priority[row] >= min_priority and others.names[row] != name]
 
     def nominating_nodes(self, pod: int) -> list[int]:
         """Return the nodes with nominated pods for which this pod must leave capacity."""
-        return [node for node in self._promised if self.nominated_to(node, pod)]
+        return [node for node in self._nominees_by_node if self.nominated_to(node, pod)]
 
-    def promised_to(self, pod: int) -> int:
+    def nominated_node(self, pod: int) -> int:
         """Return the nominated node of a pending pod, or -1."""
-        if not self._promised:
+        if not self._nominees_by_node:
             return -1
         row = self.nominated.pods.names.row(self.pods.names[pod])
-        return next((node for node, rows in self._promised.items() if row in rows), -1)
+        return next((node for node, rows in self._nominees_by_node.items() if row in rows), -1)
 
-    def end_promises(self, pods: Ints) -> None:
+    def clear_nominations(self, pods: Ints) -> None:
         """Clear the nominations of pods that were placed or cannot use their nominated node."""
-        for pod in pods.tolist() if self._promised else ():
+        for pod in pods.tolist() if self._nominees_by_node else ():
             row = self.nominated.pods.names.row(self.pods.names[pod])
-            for rows in self._promised.values():
+            for rows in self._nominees_by_node.values():
                 rows[:] = [other for other in rows if other != row]
 
-    def withdraw(self, node_row: int, below: int) -> None:
+    def clear_lower_nominations(self, node_row: int, below: int) -> None:
         """Clear the nominations to a node of all pods whose priority is less than `below`."""
-        rows = self._promised.get(node_row, [])
+        rows = self._nominees_by_node.get(node_row, [])
         rows[:] = [row for row in rows if self.nominated.pods.priority[row] >= below]
 
-    def _move(self, crowd: Crowd, pod: int, node_row: int, by: int, *, settled: bool = True) -> None:
-        self.nodes.requested[:, node_row] += by * crowd.held(pod)
-        self.nonzero[:, node_row] += by * crowd.nonzero(pod)
-        for port in crowd.pods.spec(pod).ports:
-            self.ports[self._port_rows[port], node_row] = by > 0
+    def _move(self, pod_set: PodSet, pod: int, node_row: int, sign: int, *, permanent: bool = True) -> None:
+        self.nodes.requested[:, node_row] += sign * pod_set.held(pod)
+        self.nonzero[:, node_row] += sign * pod_set.nonzero(pod)
+        for port in pod_set.pods.spec(pod).ports:
+            self.ports[self._port_rows[port], node_row] = sign > 0
         if self.devices is not None:
-            self.devices.move(crowd, pod, node_row, by)
+            self.devices.move(pod_set, pod, node_row, sign)
         if not self._counters:
             return
-        kin = int(crowd.kin[pod])
-        if kin not in self._counters_of:
-            self._counters_of[kin] = [c for c in self._counters.values() if c.gain[kin] or c.told[kin]]
-        for counter in self._counters_of[kin]:
+        class_id = int(pod_set.selector_class[pod])
+        if class_id not in self._counters_by_class:
+            self._counters_by_class[class_id] = [c for c in self._counters.values() if c.gain[class_id] or c.trial_gain[class_id]]
+        for counter in self._counters_by_class[class_id]:
             domain = counter.domain[node_row]
             if domain >= 0:
-                counter.amounts[domain] += by * (counter.gain[kin] if settled else counter.told[kin])
+                counter.amounts[domain] += sign * (counter.gain[class_id] if permanent else counter.trial_gain[class_id])
 
 
-class Trial:
+class NodeTrial:
     """Temporary additions and removals of pods on one node; see SchedulingSnapshot.trial."""
 
-    def __init__(self, snapshot: Snapshot, node_row: int) -> None:
+    def __init__(self, snapshot: SchedulingSnapshot, node_row: int) -> None:
         self._snapshot = snapshot
         self._node_row = node_row
-        self._done: list[tuple[Crowd, int, int]] = []
+        self._moves: list[tuple[PodSet, int, int]] = []
 
-    def remove(self, crowd: Crowd, pod: int) -> None:
-        self._tell(crowd, pod, -1)
+    def remove(self, pod_set: PodSet, pod: int) -> None:
+        self._apply(pod_set, pod, -1)
 
-    def add(self, crowd: Crowd, pod: int) -> None:
-        self._tell(crowd, pod, 1)
+    def add(self, pod_set: PodSet, pod: int) -> None:
+        self._apply(pod_set, pod, 1)
 
     def undo(self) -> None:
         """Revert all additions and removals."""
-        for crowd, pod, by in reversed(self._done):
-            self._snapshot._move(crowd, pod, self._node_row, -by, settled=False)
-        self._done.clear()
+        for pod_set, pod, sign in reversed(self._moves):
+            self._snapshot._move(pod_set, pod, self._node_row, -sign, permanent=False)
+        self._moves.clear()
 
-    def _tell(self, crowd: Crowd, pod: int, by: int) -> None:
-        self._snapshot._move(crowd, pod, self._node_row, by, settled=False)
-        self._done.append((crowd, pod, by))
+    def _apply(self, pod_set: PodSet, pod: int, sign: int) -> None:
+        self._snapshot._move(pod_set, pod, self._node_row, sign, permanent=False)
+        self._moves.append((pod_set, pod, sign))

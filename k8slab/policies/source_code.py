@@ -57,19 +57,19 @@ def _function_parts(function: types.FunctionType, seen: set[int]) -> Iterator[st
         yield f"again {function.__name__}"
         return
     seen.add(id(function))
-    yield _text(function)
+    yield _normalized_source(function)
     yield from _value_parts((function.__defaults__, function.__kwdefaults__), function.__module__, seen)
-    for name, value in sorted(_around(function).items()):
+    for name, value in sorted(_referenced_values(function).items()):
         yield name
         yield from _value_parts(value, function.__module__, seen)
 
 
-def _around(function: types.FunctionType) -> dict[str, Any]:
+def _referenced_values(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function and its nested functions read."""
-    names = {name for code in _codes(function.__code__) for name in code.co_names}
-    found = {name: function.__globals__[name] for name in names if name in function.__globals__}
+    names = {name for code in _code_objects(function.__code__) for name in code.co_names}
+    referenced = {name: function.__globals__[name] for name in names if name in function.__globals__}
     cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-    return found | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
+    return referenced | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
 
 
 def _is_filled(cell: types.CellType) -> bool:
@@ -80,29 +80,29 @@ def _is_filled(cell: types.CellType) -> bool:
     return True
 
 
-def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
+def _code_objects(code: types.CodeType) -> Iterator[types.CodeType]:
     yield code
     for constant in code.co_consts:
         if isinstance(constant, types.CodeType):
-            yield from _codes(constant)
+            yield from _code_objects(constant)
 
 
-def _text(function: types.FunctionType) -> str:
+def _normalized_source(function: types.FunctionType) -> str:
     """Return the function's normalized source, or its bytecode if the source is unavailable."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
     except (OSError, TypeError, SyntaxError):
-        return "\n".join(map(_byte_code, _codes(function.__code__)))
+        return "\n".join(map(_byte_code, _code_objects(function.__code__)))
     defined = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.Lambda)]
-    kept = defined[0] if defined else tree
-    if isinstance(kept, ast.FunctionDef):
-        kept.decorator_list, kept.returns = [], None
-        for argument in ast.walk(kept.args):
+    definition = defined[0] if defined else tree
+    if isinstance(definition, ast.FunctionDef):
+        definition.decorator_list, definition.returns = [], None
+        for argument in ast.walk(definition.args):
             if isinstance(argument, ast.arg):
                 argument.annotation = None
-        if ast.get_docstring(kept) is not None:
-            kept.body = kept.body[1:] or [ast.Pass()]
-    return ast.unparse(kept)
+        if ast.get_docstring(definition) is not None:
+            definition.body = definition.body[1:] or [ast.Pass()]
+    return ast.unparse(definition)
 
 
 def _byte_code(code: types.CodeType) -> str:

@@ -13,7 +13,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
-from k8slab.domain.devices import Held
+from k8slab.domain.devices import DeviceAllocations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.policies.plugins.pod_topology_spread import SKEWED
@@ -23,7 +23,7 @@ from k8slab.policies.policy import Policy
 def filters_only(policy: Policy, *, scoring: bool) -> Policy:
     """Return the policy for autoscaler trials: no preemption or sampling, and scores only if `scoring`."""
     return policy.map_profiles(
-        lambda one: replace(one, post_filter=None, sampling=None, scores=one.scores if scoring else (), ties="lowest")
+        lambda profile: replace(profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest")
     )
 
 
@@ -35,7 +35,7 @@ def fill_by_policy(
 
 
 def pack_by_policy(
-    policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, groups: Sequence[Ints], most: int
+    policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, groups: Sequence[Ints], max_nodes: int
 ) -> tuple[int, list[int]]:
     """Pack pods onto new nodes. Return the number of nodes used, and of pods placed from each group.
 
@@ -44,7 +44,7 @@ def pack_by_policy(
     groups    : the pod indices of each group, in the order in which they are tried
     max_nodes : the maximum number of new nodes
     """
-    packing = _Packing(policy, nodes, template, pods, most)
+    packing = _Packing(policy, nodes, template, pods, max_nodes)
     placed = [packing.pack(group.tolist()) for group in groups]
     return len(packing.used), placed
 
@@ -53,18 +53,18 @@ class _Packing:
     """Adds nodes one at a time. Each addition rebuilds the snapshot with all placements so far."""
 
     def __init__(
-        self, policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, most: int
+        self, policy: Policy, nodes: NodeColumns, template: NodeTemplate, pods: PodColumns, max_nodes: int
     ) -> None:
         self._policy = policy
         self._nodes = nodes
         self._template = template
         self._pods = pods
-        self._most = most
+        self._max_nodes = max_nodes
         self._full = False
         self._added = 0
-        self._where: list[tuple[int, int]] = []
+        self._placements: list[tuple[int, int]] = []
         self.used: set[int] = set()
-        self._renew()
+        self._rebuild_snapshot()
 
     def pack(self, group: Sequence[int]) -> int:
         placed = 0
@@ -84,46 +84,46 @@ class _Packing:
                 return True
             if last not in self.used:
                 return False
-        if self._added == self._most:
+        if self._added == self._max_nodes:
             self._full = True
             return False
         self._added += 1
-        self._renew()
+        self._rebuild_snapshot()
         return self._place(pod, slice(len(self._nodes) + self._added - 1, None))
 
     def _spreads_over_hosts(self, pod: int) -> bool:
         spread = self._pods.spec(pod).spread or ()
-        return any(one.topology_key == HOSTNAME for one in spread)
+        return any(item.topology_key == HOSTNAME for item in spread)
 
     def _was_skewed(self, node: int) -> bool:
         """Return whether the node rejected the latest pod because of topology spread, not capacity."""
-        first = int(self._judged.refused_by[node])
-        return any(at == first and one.reason == SKEWED and one.nodes[node] for at, one in self._judged.refusals)
+        first = int(self._evaluation.refused_by[node])
+        return any(index == first and item.reason == SKEWED and item.nodes[node] for index, item in self._evaluation.refusals)
 
-    def _place(self, pod: int, where: slice) -> bool:
+    def _place(self, pod: int, candidates: slice) -> bool:
         """Place a pod on the best feasible node among these rows, and return whether there is one."""
-        self._judged = judged = self._policy.judge(self._snapshot, pod)
-        feasible: Mask = judged.feasible[where]
+        self._evaluation = evaluation = self._policy.judge(self._snapshot, pod)
+        feasible: Mask = evaluation.feasible[candidates]
         if not feasible.any():
             return False
-        total = np.where(feasible, judged.total[where], -np.inf)
-        node = int(np.argmax(total)) + (where.start or 0)
+        total = np.where(feasible, evaluation.total[candidates], -np.inf)
+        node = int(np.argmax(total)) + (candidates.start or 0)
         self._snapshot.assume(pod, node)
-        self._where.append((pod, node))
+        self._placements.append((pod, node))
         self.used.add(node)
         return True
 
-    def _renew(self) -> None:
+    def _rebuild_snapshot(self) -> None:
         columns = with_templates(self._nodes, [self._template] * self._added)
         self._snapshot = self._policy.snapshot(columns, self._pods)
-        if self._where:
-            pods, nodes = (np.array(part, dtype=np.int64) for part in zip(*self._where, strict=True))
+        if self._placements:
+            pods, nodes = (np.array(part, dtype=np.int64) for part in zip(*self._placements, strict=True))
             self._snapshot.assume_all(pods, nodes)
 
 
-def without_node(nodes: NodeColumns, node_row: int, gone: Mask) -> NodeColumns:
+def without_node(nodes: NodeColumns, node_row: int, removed: Mask) -> NodeColumns:
     """Return the columns without a node and its pods, and without the nodes in `removed`, bool[N]."""
-    alive = nodes.alive & ~gone
+    alive = nodes.alive & ~removed
     alive[node_row] = False
     bound = nodes.bound
 
@@ -135,36 +135,36 @@ def without_node(nodes: NodeColumns, node_row: int, gone: Mask) -> NodeColumns:
     return replace(nodes, alive=alive, bound=remaining, nominated=None, devices=None)
 
 
-def without_nodes(nodes: NodeColumns, gone: Mask) -> NodeColumns:
+def without_nodes(nodes: NodeColumns, removed: Mask) -> NodeColumns:
     """Return the columns without the nodes in `removed`, bool[N], and without their pods."""
     bound = nodes.bound
 
     def remaining() -> PlacedPods:
         placed = bound() if bound is not None else PlacedPods.none(nodes.schema)
-        kept = np.flatnonzero(~gone[placed.node_rows])
+        kept = np.flatnonzero(~removed[placed.node_rows])
         return _remaining(placed, kept)
 
-    return replace(nodes, alive=nodes.alive & ~gone, bound=remaining, nominated=None, devices=None)
+    return replace(nodes, alive=nodes.alive & ~removed, bound=remaining, nominated=None, devices=None)
 
 
-def without_pods(nodes: NodeColumns, gone: Callable[[PodColumns], Mask]) -> NodeColumns:
+def without_pods(nodes: NodeColumns, removed: Callable[[PodColumns], Mask]) -> NodeColumns:
     """Return the columns without the bound pods for which `removed` returns True."""
     placed = nodes.bound() if nodes.bound is not None else PlacedPods.none(nodes.schema)
-    out = gone(placed.pods)
+    is_removed = removed(placed.pods)
     requested = nodes.requested.copy()
-    np.subtract.at(requested.T, placed.node_rows[out], placed.pods.requests[out])
-    kept = np.flatnonzero(~out)
+    np.subtract.at(requested.T, placed.node_rows[is_removed], placed.pods.requests[is_removed])
+    kept = np.flatnonzero(~is_removed)
     remaining = _remaining(placed, kept)
     return replace(nodes, requested=requested, bound=lambda: remaining, devices=None)
 
 
 def _remaining(placed: PlacedPods, rows: Ints) -> PlacedPods:
     """Return these running pods, on the nodes and GPU devices that they hold."""
-    devices = None if placed.devices is None else Held(*(column[rows] for column in placed.devices))
-    return PlacedPods(_taken(placed.pods, rows), placed.node_rows[rows], devices)
+    devices = None if placed.devices is None else DeviceAllocations(*(column[rows] for column in placed.devices))
+    return PlacedPods(_take_pods(placed.pods, rows), placed.node_rows[rows], devices)
 
 
-def _taken(pods: PodColumns, rows: Ints) -> PodColumns:
+def _take_pods(pods: PodColumns, rows: Ints) -> PodColumns:
     return replace(
         pods,
         names=pods.names.take(rows),

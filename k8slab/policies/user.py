@@ -62,10 +62,10 @@ class NodeInput:
         NodeInput
             bool[N].
         """
-        wanted = list(values)
+        accepted = list(values)
         return NodeInput(
-            f"{self.describe}.isin({wanted!r})",
-            lambda nodes: np.array([item in wanted for item in self.read(nodes).tolist()], dtype=np.bool_),
+            f"{self.describe}.isin({accepted!r})",
+            lambda nodes: np.array([item in accepted for item in self.read(nodes).tolist()], dtype=np.bool_),
         )
 
     def exists(self) -> NodeInput:
@@ -139,9 +139,9 @@ def label(key: str) -> NodeInput:
 
     def read(nodes: NodeColumns) -> npt.NDArray[Any]:
         column: Codes[str] | None = nodes.labels.get(key)
-        near = [] if column is not None else difflib.get_close_matches(key, nodes.labels, n=1, cutoff=0.75)
-        if near:
-            warnings.warn(f"no node has the label {key!r}; did you mean {near[0]!r}?", UserWarning, stacklevel=2)
+        similar = [] if column is not None else difflib.get_close_matches(key, nodes.labels, n=1, cutoff=0.75)
+        if similar:
+            warnings.warn(f"no node has the label {key!r}; did you mean {similar[0]!r}?", UserWarning, stacklevel=2)
         return np.full(len(nodes), None, dtype=object) if column is None else column.to_array()
 
     return NodeInput(f"label({key!r})", read)
@@ -225,9 +225,9 @@ class kernel:  # lowercase, like numba's decorators
         try:
             self._compiled(*arrays)
         except NumbaError as error:
-            told = [line.strip() for line in str(error).splitlines() if line.strip()]
+            lines = [line.strip() for line in str(error).splitlines() if line.strip()]
             raise PluginError(
-                f"numba cannot compile plugin {self._function.__name__!r}: {' '.join(told[:6])} "
+                f"numba cannot compile plugin {self._function.__name__!r}: {' '.join(lines[:6])} "
                 "(remove @k8slab.kernel to run it in plain NumPy)"
             ) from None
 
@@ -274,13 +274,13 @@ class UserPlugin:
             return _read_only(values)
         source, _, column = name.partition("_")
         owner = decision if source in ("used", "free", "request") else decision.nodes
-        whole = _read_only(getattr(owner, source))
+        all_resources = _read_only(getattr(owner, source))
         if not column:
-            return whole
+            return all_resources
         columns = decision.schema.columns
         if column not in columns:
             raise UnknownName(f"column of plugin {self.name!r}", column, columns)
-        return np.asarray(whole[columns.index(column)])
+        return np.asarray(all_resources[columns.index(column)])
 
     def arguments(self) -> dict[str, Any]:
         """Return the declared inputs and a hash of the code, for manifests."""
@@ -290,16 +290,16 @@ class UserPlugin:
 
 def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[str, Any], out: str) -> UserPlugin:
     parameters = tuple(inspect.signature(function).parameters)
-    called = str(name or getattr(function, "__name__", type(function).__name__))
+    plugin_name = str(name or getattr(function, "__name__", type(function).__name__))
     if not parameters or parameters[-1] != out:
-        raise PluginError(f"plugin {called!r}: its last parameter must be the output {out!r}; got {parameters}")
+        raise PluginError(f"plugin {plugin_name!r}: its last parameter must be the output {out!r}; got {parameters}")
     for key, value in declared.items():
         if not isinstance(value, NodeInput):
             raise PluginError(
-                f"plugin {called!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or array(...)"
+                f"plugin {plugin_name!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or array(...)"
             )
         if key not in parameters:
-            raise PluginError(f"plugin {called!r} declares {key!r} but its function has only {parameters}")
+            raise PluginError(f"plugin {plugin_name!r} declares {key!r} but its function has only {parameters}")
     for parameter in parameters[:-1]:
         known = parameter in declared or any(
             parameter == common or parameter.startswith(f"{common}_") for common in _COMMON_INPUTS
@@ -307,9 +307,9 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
         if not known:
             examples = [*_COMMON_INPUTS, *(f"free_{column_of(resource)}" for resource in ("cpu", "memory"))]
             raise UnknownName(
-                f"input of plugin {called!r}", parameter, [*declared, *examples], "Declare others in the decorator."
+                f"input of plugin {plugin_name!r}", parameter, [*declared, *examples], "Declare others in the decorator."
             )
-    return UserPlugin(called, function, parameters, dict(declared))
+    return UserPlugin(plugin_name, function, parameters, dict(declared))
 
 
 @dataclass(frozen=True, eq=False)
@@ -330,11 +330,11 @@ class UserScore:
         """Return the score of each node, float64[N]. Raises PluginError for NaN or infinity."""
         score = np.full(len(decision.nodes), np.nan)
         self.plugin.run(decision, score)
-        wrong = np.flatnonzero(~np.isfinite(score))
-        if len(wrong):
-            first = int(wrong[0])
+        invalid = np.flatnonzero(~np.isfinite(score))
+        if len(invalid):
+            first = int(invalid[0])
             raise PluginError(
-                f"plugin {self.name!r} left {score[first]} as the score of {len(wrong):,} of {len(score):,} nodes, "
+                f"plugin {self.name!r} left {score[first]} as the score of {len(invalid):,} of {len(score):,} nodes, "
                 f"first {decision.nodes.names[first]!r}, for pod {decision.pods.names[decision.pod]!r}; "
                 "every node needs a finite number"
             )

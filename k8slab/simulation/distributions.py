@@ -18,7 +18,7 @@ from k8slab.errors import InputError
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive
 
-Span = str | int | float
+Duration = str | int | float
 # Samples are capped at 146 years, so that a time plus a duration fits in int64.
 LONGEST_NS = NEVER // 2
 
@@ -53,7 +53,7 @@ class Fixed:
         The duration, such as "10m", or a number of seconds.
     """
 
-    value: Span
+    value: Duration
 
     def __post_init__(self) -> None:
         duration_ns(self.value, "Fixed, value")
@@ -91,7 +91,7 @@ class Exponential:
     [679931903, 1019597101, 19806662]
     """
 
-    mean: Span
+    mean: Duration
 
     def __post_init__(self) -> None:
         duration_ns(self.mean, "Exponential, mean", least_ns=1)
@@ -126,7 +126,7 @@ class Weibull:
         Values below 1 model early failures, and values above 1 model wear-out.
     """
 
-    mean: Span
+    mean: Duration
     shape: float = 1.0
 
     def __post_init__(self) -> None:
@@ -164,7 +164,7 @@ class LogNormal:
         The standard deviation of the logarithm.
     """
 
-    median: Span
+    median: Duration
     sigma: float = 1.0
 
     def __post_init__(self) -> None:
@@ -199,8 +199,8 @@ class Uniform:
         The inclusive bounds, as durations such as "10m" or numbers of seconds.
     """
 
-    low: Span
-    high: Span
+    low: Duration
+    high: Duration
 
     def __post_init__(self) -> None:
         low, high = duration_ns(self.low, "Uniform, low"), duration_ns(self.high, "Uniform, high")
@@ -235,7 +235,7 @@ class Empirical:
         One or more durations, such as "10m", or numbers of seconds.
     """
 
-    values: tuple[Span, ...]
+    values: tuple[Duration, ...]
     _ns: Ints = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -268,7 +268,7 @@ DISTRIBUTIONS = {
 }  # fmt: skip
 
 
-def as_distribution(value: Distribution | Span) -> Distribution:
+def as_distribution(value: Distribution | Duration) -> Distribution:
     """Return `value` as a distribution, converting a duration to `Fixed`. Raises InputError otherwise."""
     if isinstance(value, str | int | float):
         return Fixed(value)

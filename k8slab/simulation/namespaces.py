@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from k8slab.application.admission.controller import Admission
+from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.application.disruption.evictor import GRACE_NS
 
@@ -17,21 +17,21 @@ __all__ = ["LimitRange", "Namespace", "Quota", "build_admission"]
 
 def build_admission(
     world: World, namespaces: Sequence[Namespace], priority_classes: Mapping[str, int] | None = None
-) -> Admission:
+) -> AdmissionController:
     """Apply admission control to all pods of a run, and store it in world.parts["admission"].
 
     Raises InputError if two namespaces have the same name.
     """
     rules = all_rules(namespaces, priority_classes or {})
     grace_ns = world.parts["evictor"].grace_ns if "evictor" in world.parts else GRACE_NS
-    admission = Admission(
-        world.state, world.sink, rules, priority_classes, world.workloads.try_again, grace_ns=grace_ns
+    admission = AdmissionController(
+        world.state, world.sink, rules, priority_classes, world.workloads.retry_rejected, grace_ns=grace_ns
     )
     # Pods that are already running count as admitted.
     admission.adopt()
-    for loop in world.calendar.controllers:
-        if loop.name in ("arrivals", "workloads"):
-            loop.gate = admission  # type: ignore[attr-defined]  # both have it
+    for controller in world.calendar.controllers:
+        if controller.name in ("arrivals", "workloads"):
+            controller.gate = admission  # type: ignore[attr-defined]  # both have it
     world.calendar.add(admission)
     world.parts["admission"] = admission
     return admission

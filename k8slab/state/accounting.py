@@ -7,20 +7,20 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, Held
+from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, DeviceAllocations
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import NotEnoughCapacity, StateConflict
 from k8slab.state.columns import PodRows
-from k8slab.state.queries import FEW, StateQueries
+from k8slab.state.queries import SMALL_BATCH, StateQueries
 
 
-class Holding(StateQueries):
+class ResourceAccounting(StateQueries):
     """Keeps requested amounts, device allocations and pod timestamps consistent with each other."""
 
-    def _holding(self, pod_rows: PodRows, act: str) -> Ints:
+    def _require_bound(self, pod_rows: PodRows, action: str) -> Ints:
         pods = self._alive_pods(pod_rows)
         for pod in pods[self.pod_node[pods] < 0][:1].tolist():
-            raise StateConflict(f"cannot {act} pod {self.pod_name(pod)!r}: {self._condition(pod)}, not bound")
+            raise StateConflict(f"cannot {action} pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound")
         return pods
 
     def _start(self, pods: Ints, now_ns: int) -> None:
@@ -32,49 +32,49 @@ class Holding(StateQueries):
             self._pod_ready.view[pods] = now_ns + self._pod_startup.view[pods]
             self._pod_unready.view[pods] = now_ns
 
-    def _note_unready(self, pods: Ints, ready_ns: int | Ints) -> None:
+    def _record_unready(self, pods: Ints, ready_ns: int | Ints) -> None:
         """Record the transition time of pods that are ready now but not under the new `ready_ns`."""
         now_ns = self._now()
-        ceases = (self._pod_ready.view[pods] <= now_ns) & (ready_ns > np.int64(now_ns))
-        self._pod_unready.view[pods[ceases]] = now_ns
+        becomes_unready = (self._pod_ready.view[pods] <= now_ns) & (ready_ns > np.int64(now_ns))
+        self._pod_unready.view[pods[becomes_unready]] = now_ns
 
     def _charge(self, pods: Ints, nodes: Ints, force: bool) -> None:
-        if len(pods) <= FEW:
+        if len(pods) <= SMALL_BATCH:
             # A node appears once per pod, each time with the total request of its pods in this batch.
             charge, touched = self.pod_request.take(pods, axis=0).T @ (nodes[:, None] == nodes), nodes
         else:
-            touched, where = np.unique(nodes, return_inverse=True)
+            touched, inverse = np.unique(nodes, return_inverse=True)
             charge = np.zeros((len(self.schema), len(touched)), dtype=np.int64)
             requests = self.pod_request[pods]
             for resource in range(len(self.schema)):
-                np.add.at(charge[resource], where, requests[:, resource])
+                np.add.at(charge[resource], inverse, requests[:, resource])
         after = self.requested[:, touched] + charge
         if not force:
-            self._refuse_overcommit("bind {} to", pods, nodes, touched, charge, after)
+            self._check_capacity("bind {} to", pods, nodes, touched, charge, after)
         self.requested[:, touched] = after
 
-    def _refuse_overcommit(self, act: str, pods: Ints, nodes: Ints, touched: Ints, charge: Ints, after: Ints) -> None:
+    def _check_capacity(self, action: str, pods: Ints, nodes: Ints, touched: Ints, charge: Ints, after: Ints) -> None:
         # As in Kubernetes, a pod that requests none of an overcommitted resource still fits.
         over = (charge > 0) & (after > self.allocatable[:, touched])
         if np.count_nonzero(over):
-            resource, place = np.argwhere(over)[0].tolist()
-            node = int(touched[place])
-            which = [int(pod) for pod in pods[nodes == node]]
-            who = f"pod {self.pod_name(which[0])!r}" if len(which) == 1 else f"{len(which):,} pods"
+            resource, position = np.argwhere(over)[0].tolist()
+            node = int(touched[position])
+            pod_rows = [int(pod) for pod in pods[nodes == node]]
+            subject = f"pod {self.pod_name(pod_rows[0])!r}" if len(pod_rows) == 1 else f"{len(pod_rows):,} pods"
             capacity = int(self.allocatable[resource, node])
             raise NotEnoughCapacity(
-                f"cannot {act.format(who)} node {self.node_name(node)!r}: {int(charge[resource, place]):,} more "
+                f"cannot {action.format(subject)} node {self.node_name(node)!r}: {int(charge[resource, position]):,} more "
                 f"{self.schema.columns[resource]} requested but "
                 f"{max(capacity - int(self.requested[resource, node]), 0):,} of {capacity:,} are free"
             )
 
     def _release(self, pods: Ints) -> Ints:
         nodes = self.pod_node[pods].astype(np.int64)
-        held = nodes >= 0
-        holders, homes = pods[held], nodes[held]
-        for requested, request in zip(self.requested, self.pod_request.take(holders, axis=0).T, strict=True):
-            np.subtract.at(requested, homes, request)
-        self._devices.release(holders, homes)
+        is_bound = nodes >= 0
+        bound_pods, bound_nodes = pods[is_bound], nodes[is_bound]
+        for requested, request in zip(self.requested, self.pod_request.take(bound_pods, axis=0).T, strict=True):
+            np.subtract.at(requested, bound_nodes, request)
+        self._devices.release(bound_pods, bound_nodes)
         self.pod_node[pods] = -1
         self._pod_runs.view[pods] = NEVER
         self._pod_ready.view[pods] = NEVER
@@ -87,20 +87,20 @@ class Holding(StateQueries):
             growth = request - self.pod_request[pod[0]]
             after = self.requested[:, node] + growth[:, None]
             if not force:
-                self._refuse_overcommit("grow {} on", pod, node, node, growth[:, None], after)
+                self._check_capacity("grow {} on", pod, node, node, growth[:, None], after)
             self.requested[:, node] = after
             self._devices.release(pod, node)
-            self._devices.hold(pod, node, self._chosen_devices(pod, node, request[None], None, force))
-        named = np.flatnonzero((self.pod_request[pod[0]] == 0) & (request > 0))
+            self._devices.hold(pod, node, self._choose_devices(pod, node, request[None], None, force))
+        newly_requested = np.flatnonzero((self.pod_request[pod[0]] == 0) & (request > 0))
         self.pod_request[pod[0]] = request
         spec = self._pod_specs.get()[int(pod[0])]
-        if spec is not None and len(named):
-            spec = spec.naming([self.schema.names[r] for r in named.tolist()])
+        if spec is not None and len(newly_requested):
+            spec = spec.naming([self.schema.names[r] for r in newly_requested.tolist()])
             self._pod_specs.set(int(pod[0]), None if spec == PLAIN else spec)
 
-    def _chosen_devices(
-        self, pods: Ints, nodes: Ints, requests: Ints, given: npt.ArrayLike | None, force: bool
-    ) -> Held | None:
-        slicings, slices = self._node_labels.get_one(SLICING_LABEL), self._pod_labels.get_one(SLICE_LABEL)
-        wanted = None if slices is None else [slices[row] for row in pods.tolist()]
-        return self._devices.choose(nodes, requests, slicings, wanted, given, force)
+    def _choose_devices(
+        self, pods: Ints, nodes: Ints, requests: Ints, explicit: npt.ArrayLike | None, force: bool
+    ) -> DeviceAllocations | None:
+        slicings, slices = self._node_labels.get_column(SLICING_LABEL), self._pod_labels.get_column(SLICE_LABEL)
+        profiles = None if slices is None else [slices[row] for row in pods.tolist()]
+        return self._devices.choose(nodes, requests, slicings, profiles, explicit, force)

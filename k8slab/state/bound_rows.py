@@ -17,7 +17,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.state.journal import Journal
 
 # The minimum size of the buffer: at least this many bindings happen between two sorts.
-_FEW: Final = 512
+_MIN_BUFFER: Final = 512
 
 
 class BoundRows:
@@ -33,7 +33,7 @@ class BoundRows:
         # Lookup results by node since the last mutation. Removing a node repeats the same lookup several times.
         self._answered: dict[int, list[int]] = {}
 
-    def read(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
+    def sync(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
         """Add the pods that the journal shows as bound since the last call."""
         if self._known == len(journal):
             return
@@ -47,7 +47,7 @@ class BoundRows:
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
             self._rows, self._nodes = keys & 0xFFFF_FFFF, keys >> 32
-            self._recent, self._count = np.empty(_FEW + len(keys) // 16, dtype=np.int64), 0
+            self._recent, self._count = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64), 0
             return
         self._recent[self._count : stop] = recent
         self._count = stop
@@ -56,7 +56,7 @@ class BoundRows:
         """Return all indexed pod rows, possibly with duplicates."""
         return np.concatenate([self._rows, self._recent[: self._count]])
 
-    def on(self, node_row: int, pod_node: npt.NDArray[np.int32]) -> Ints:
+    def on_node(self, node_row: int, pod_node: npt.NDArray[np.int32]) -> Ints:
         """Return the rows of the pods that are bound to a node, ascending."""
         if node_row not in self._answered:
             first, stop = self._nodes.searchsorted((node_row, node_row + 1)).tolist()

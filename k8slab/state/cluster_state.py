@@ -13,18 +13,18 @@ from k8slab.domain.ports import VERBS
 from k8slab.errors import StateConflict
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.columns import PENDING, RUNNING, SUCCEEDED
-from k8slab.state.invariants import check
+from k8slab.state.invariants import check_invariants
 from k8slab.state.journal import Journal
-from k8slab.state.node_mutations import NodeVerbs
-from k8slab.state.pod_mutations import PodVerbs
+from k8slab.state.node_mutations import NodeMutations
+from k8slab.state.pod_mutations import PodMutations
 
 # The kernel's code for each event type that `play` supports.
-_KINDS: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
-_PLAYED: Final = np.array([_KINDS.get(verb, -1) for verb in VERBS], dtype=np.int8)
-_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VERBS])
+_KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
+_KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(verb, -1) for verb in VERBS], dtype=np.int8)
+_JOURNAL_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VERBS])
 
 
-class ClusterState(NodeVerbs, PodVerbs):
+class ClusterState(NodeMutations, PodMutations):
     """The nodes and pods of a cluster, stored as columns.
 
     Only the mutation methods write the columns. Each one takes `lock`, checks its preconditions, and changes nothing if
@@ -98,24 +98,24 @@ class ClusterState(NodeVerbs, PodVerbs):
             For the first invalid event. No event is applied in that case.
         """
         with self.lock:
-            kinds, firsts = _PLAYED.take(verbs), np.empty(len(verbs), dtype=np.int64)
-            entries = kernels.pod_events.batches(at_ns, kinds, firsts)
+            kinds, entry_starts = _KERNEL_CODE_BY_EVENT.take(verbs), np.empty(len(verbs), dtype=np.int64)
+            entries = kernels.pod_events.find_runs(at_ns, kinds, entry_starts)
             assert entries >= 0, f"unsorted times, or an unsupported event type in {sorted({VERBS[v] for v in verbs})}"
-            columns = kernels.pod_events.Cluster(
-                self._allocatable.whole, self._requested.whole, self.node_alive, self.pod_request, self.pod_alive,
+            columns = kernels.pod_events.StateArrays(
+                self._allocatable.buffer, self._requested.buffer, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
                 self.pod_runs_ns, self.pod_ready_ns, self.pod_unready_ns, self.pod_startup_ns,
             )  # fmt: skip
-            wrong = kernels.pod_events.play(
+            invalid = kernels.pod_events.apply_events(
                 at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force
             )
-            if wrong >= 0:
+            if invalid >= 0:
                 raise StateConflict(
-                    f"cannot play {VERBS[verbs[wrong]]} of pod row {pod_rows[wrong]} on node row {node_rows[wrong]} at "
-                    f"{at_ns[wrong]:,} ns (event {wrong:,}): the pod is not pending, does not exist, or does not "
+                    f"cannot play {VERBS[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row {node_rows[invalid]} at "
+                    f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )
-            self.journal.append_many(firsts[:entries], at_ns, verbs, pod_rows, node_rows, _VALUES.take(verbs))
+            self.journal.append_many(entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, _JOURNAL_VALUES.take(verbs))
 
     def compact(self) -> None:
         """Drop removed pods, unused label values and the journal.
@@ -124,11 +124,11 @@ class ClusterState(NodeVerbs, PodVerbs):
         Pods that have not arrived yet are dropped too, so a simulation never compacts its state.
         """
         with self.lock:
-            kept = np.flatnonzero(self.pod_alive)
+            live_rows = np.flatnonzero(self.pod_alive)
             for name, column in vars(self).items():
                 if name.startswith("_pod_"):
-                    column.keep(kept)
-            self._devices.keep_pods(kept)
+                    column.keep(live_rows)
+            self._devices.keep_pods(live_rows)
             self._node_labels.keep(np.arange(self.node_count))
             self._node_taints.keep(np.arange(self.node_count))
             self._plain_specs = np.ones(1, dtype=np.bool_)
@@ -144,5 +144,5 @@ class ClusterState(NodeVerbs, PodVerbs):
             If an invariant of the state is violated.
         """
         with self.lock:
-            check(self)
+            check_invariants(self)
             self._devices.check(self.pod_node)

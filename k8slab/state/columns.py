@@ -11,7 +11,7 @@ import numpy.typing as npt
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
-from k8slab.domain.devices import Devices, Held
+from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.pod_spec import Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
@@ -85,7 +85,7 @@ class StateColumns:
         int64[n]
             Pod rows. They may contain duplicates and pods that have since left their node.
         """
-        self._bound.read(self.journal, self.pod_node)
+        self._bound.sync(self.journal, self.pod_node)
         return self._bound.all()
 
     def __getstate__(self) -> dict[str, Any]:
@@ -171,7 +171,7 @@ class StateColumns:
         return self._devices.nodes
 
     @property
-    def pod_devices(self) -> Held:
+    def pod_devices(self) -> DeviceAllocations:
         """The units and MIG slots that each pod holds on its node's devices, int32[P, D] each."""
         return self._devices.pods
 
@@ -286,10 +286,10 @@ class StateColumns:
 
     def _log(
         self,
-        verb: str,
+        event_type: str,
         pod_rows: PodRows = -1,
         node_rows: PodRows = -1,
         value: int | Ints = 0,
         now_ns: int | None = None,
     ) -> None:
-        self.journal.append(self._now() if now_ns is None else now_ns, verb, pod_rows, node_rows, value)
+        self.journal.append(self._now() if now_ns is None else now_ns, event_type, pod_rows, node_rows, value)

@@ -11,15 +11,15 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.devices import (
     SLICINGS,
+    DeviceAllocations,
     Devices,
-    Held,
-    asked_units,
-    bits_of,
-    counts_devices,
+    allocate_best_fit,
+    allocate_emptiest,
+    allocate_slice,
     device_capacity,
-    fullest,
-    idlest,
-    sliced,
+    device_mask,
+    device_requests,
+    has_device_resources,
 )
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
@@ -36,7 +36,7 @@ class DeviceLedger:
 
     def __init__(self, schema: ResourceSchema) -> None:
         self._names = schema.names
-        self._any = counts_devices(schema.names)
+        self._any = has_device_resources(schema.names)
         self._capacity, self._used, self._slots = (Grid(np.int64) for _ in range(3))
         self._held, self._held_slots = Grid(np.int32), Grid(np.int32)
 
@@ -46,9 +46,9 @@ class DeviceLedger:
         return Devices(self._capacity.view, self._used.view, self._slots.view)
 
     @property
-    def pods(self) -> Held:
+    def pods(self) -> DeviceAllocations:
         """Views of the allocations, int32[P, D] each; 0 for unbound pods."""
-        return Held(self._held.view, self._held_slots.view)
+        return DeviceAllocations(self._held.view, self._held_slots.view)
 
     def add_nodes(self, allocatable: Ints) -> None:
         """Append nodes with idle devices. `allocatable` is int64[R, n]."""
@@ -88,9 +88,9 @@ class DeviceLedger:
         requests: Ints,
         slicings: Codes[str] | None,
         slices: Sequence[str | None] | None,
-        given: npt.ArrayLike | None,
+        explicit: npt.ArrayLike | None,
         force: bool,
-    ) -> Held | None:
+    ) -> DeviceAllocations | None:
         """Return the allocations that pods would get on these nodes, in order, or None if they get no devices.
 
         Nothing is changed.
@@ -105,73 +105,73 @@ class DeviceLedger:
         """
         if not self._any:
             return None
-        wants = asked_units(self._names, requests)
-        if not wants.any() or not self._capacity.width:
+        requested = device_requests(self._names, requests)
+        if not requested.any() or not self._capacity.width:
             return None
-        asked = None if given is None else self._given(nodes, wants, np.asarray(given, dtype=np.int64), force)
-        if asked is not None and slicings is None:
-            return Held(asked, np.zeros_like(asked))
+        assigned = None if explicit is None else self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
+        if assigned is not None and slicings is None:
+            return DeviceAllocations(assigned, np.zeros_like(assigned))
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
-        touched, place = np.unique(nodes, return_inverse=True)
+        touched, inverse = np.unique(nodes, return_inverse=True)
         capacity, used, slots = (column[touched] for column in self.nodes)
         width = self._capacity.width
-        held = Held(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
-        for row in np.flatnonzero(wants > 0).tolist():
-            at, node, want = int(place[row]), int(nodes[row]), int(wants[row])
+        held = DeviceAllocations(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
+        for row in np.flatnonzero(requested > 0).tolist():
+            index, node, request = int(inverse[row]), int(nodes[row]), int(requested[row])
             slicing = SLICINGS.get((slicings[node] if slicings is not None else None) or "")
-            own = None if asked is None else asked[row]
+            pod_units = None if assigned is None else assigned[row]
             if slicing is not None:
                 profile = (slices[row] if slices is not None else None) or ""
-                among = capacity[at] if own is None else np.where(own > 0, capacity[at], 0)
-                device, bits = sliced(slicing, slots[at], among, profile, want)
+                eligible = capacity[index] if pod_units is None else np.where(pod_units > 0, capacity[index], 0)
+                device, bits = allocate_slice(slicing, slots[index], eligible, profile, request)
                 if bits:  # otherwise no device has the slice free, and the pod holds none
                     held.amounts[row, device] = slicing.milli_of(bits)
                     held.slots[row, device] = bits
-            elif own is not None:
-                held.amounts[row] = own
+            elif pod_units is not None:
+                held.amounts[row] = pod_units
             else:
-                free = np.maximum(capacity[at] - used[at], 0)
-                units = fullest(free, capacity[at], want)
-                held.amounts[row] = idlest(free, want) if units is None else units
-            used[at] += held.amounts[row]
-            slots[at] |= held.slots[row]
+                free = np.maximum(capacity[index] - used[index], 0)
+                units = allocate_best_fit(free, capacity[index], request)
+                held.amounts[row] = allocate_emptiest(free, request) if units is None else units
+            used[index] += held.amounts[row]
+            slots[index] |= held.slots[row]
         return held
 
-    def _given(self, nodes: Ints, wants: Ints, amounts: Ints, force: bool) -> Ints:
+    def _check_explicit(self, nodes: Ints, requested: Ints, amounts: Ints, force: bool) -> Ints:
         width = self._capacity.width
         if amounts.ndim != 2 or len(amounts) != len(nodes) or amounts.shape[1] > width:
-            wanted = f"({len(nodes)}, {width}): units of each device"
-            raise InputError(f"devices have shape {amounts.shape}; expected {wanted}")
-        odd = (amounts < 0).any(axis=1) | ((amounts > 0).any(axis=1) & (wants == 0))
-        if odd.any():
-            row = int(np.argmax(odd))
+            expected = f"({len(nodes)}, {width}): units of each device"
+            raise InputError(f"devices have shape {amounts.shape}; expected {expected}")
+        invalid = (amounts < 0).any(axis=1) | ((amounts > 0).any(axis=1) & (requested == 0))
+        if invalid.any():
+            row = int(np.argmax(invalid))
             raise InputError(
                 f"devices[{row}] is {amounts[row].tolist()}; expected non-negative units for the pod's request of "
-                f"{int(wants[row]):,} in total"
+                f"{int(requested[row]):,} in total"
             )
-        touched, place = np.unique(nodes, return_inverse=True)
+        touched, inverse = np.unique(nodes, return_inverse=True)
         capacity, used, _ = (column[touched] for column in self.nodes)
-        full = np.zeros((len(nodes), width), dtype=np.int64)
-        full[:, : amounts.shape[1]] = amounts
-        np.add.at(used, place, full)
+        padded = np.zeros((len(nodes), width), dtype=np.int64)
+        padded[:, : amounts.shape[1]] = amounts
+        np.add.at(used, inverse, padded)
         over = (used > capacity) & (used > self._used.view[touched])
         if over.any() and not force:
-            at, device = np.argwhere(over)[0].tolist()
-            before, whole = int(self._used.view[touched[at], device]), int(capacity[at, device])
+            index, device = np.argwhere(over)[0].tolist()
+            before, total = int(self._used.view[touched[index], device]), int(capacity[index, device])
             raise NotEnoughCapacity(
-                f"cannot take {int(used[at, device]) - before:,} units of device {device} of node row "
-                f"{int(touched[at])}: {max(whole - before, 0):,} of {whole:,} are free"
+                f"cannot take {int(used[index, device]) - before:,} units of device {device} of node row "
+                f"{int(touched[index])}: {max(total - before, 0):,} of {total:,} are free"
             )
-        return full
+        return padded
 
-    def hold(self, pods: Ints, nodes: Ints, held: Held | None) -> Ints | int:
+    def hold(self, pods: Ints, nodes: Ints, held: DeviceAllocations | None) -> Ints | int:
         """Apply the result of `choose`. Return each pod's devices as a bit mask, int64[n], or 0 if there are none."""
         if held is None:
             return 0
         self._held.view[pods], self._held_slots.view[pods] = held
         np.add.at(self._used.view, nodes, held.amounts)
         np.add.at(self._slots.view, nodes, held.slots)  # a node's slots are disjoint, so their sum is their union
-        return bits_of(held.amounts)
+        return device_mask(held.amounts)
 
     def release(self, pods: Ints, nodes: Ints) -> None:
         """Return the pods' allocations to these nodes."""

@@ -10,7 +10,7 @@ from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.state.columns import StateColumns
 
 
-def check(state: StateColumns) -> None:
+def check_invariants(state: StateColumns) -> None:
     """Recompute every aggregate from the pod rows, and assert that the stored columns agree."""
     with state.lock:
         _check_table("node", state.node_names, state.node_alive, state.node_state, len(NODE_STATES))
@@ -23,8 +23,8 @@ def check(state: StateColumns) -> None:
                 assert state.node_alive[node_row], f"pod row {pod_row} is on removed node row {node_row}"
                 assert last == node_row, f"pod row {pod_row} is on node row {node_row}, was last bound to {last}"
                 expected[:, node_row] += state.pod_request[pod_row]
-        wrong = np.argwhere(expected != state.requested)
-        for resource, node_row in wrong[:1].tolist():
+        mismatches = np.argwhere(expected != state.requested)
+        for resource, node_row in mismatches[:1].tolist():
             raise AssertionError(
                 f"node row {node_row} should have {expected[resource, node_row]:,} of "
                 f"{state.schema.columns[resource]} requested but the column has "
@@ -32,8 +32,8 @@ def check(state: StateColumns) -> None:
             )
         missed = np.setdiff1d(np.flatnonzero(state.pod_node >= 0), state.ever_bound())
         assert not len(missed), f"pod row {missed[:1]} is bound but missing from the index of bound pods"
-        promised = (state.pod_nominated >= 0) & (~state.pod_alive | (state.pod_node >= 0))
-        assert not promised.any(), f"pod row {np.argmax(promised)} is not pending but has a nominated node"
+        stale_nominations = (state.pod_nominated >= 0) & (~state.pod_alive | (state.pod_node >= 0))
+        assert not stale_nominations.any(), f"pod row {np.argmax(stale_nominations)} is not pending but has a nominated node"
         assert (state.allocatable >= 0).all(), "a node has a negative amount allocatable"
         assert (state.foreign >= 0).all(), "a node has negative unattributed usage"
         assert (state.pod_request >= 0).all(), "a pod requests a negative amount"

@@ -16,8 +16,8 @@ from k8slab.errors import StateConflict
 if TYPE_CHECKING:
     import pandas as pd
 
-_FEW: Final = 256
-_CODE: Final = {verb: code for code, verb in enumerate(VERBS)}
+_MAX_CACHED_CHANGES: Final = 256
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
 Rows = int | Ints
 _FIELDS: Final = (("time_ns", np.int64), ("verb", np.int8), ("pod_row", np.int64), ("node_row", np.int64),
                   ("value", np.int64))  # fmt: skip
@@ -83,7 +83,7 @@ class Journal:
         rows = pod_rows if isinstance(pod_rows, np.ndarray) else node_rows
         count = rows.size if isinstance(rows, np.ndarray) else 1
         if count:
-            self._first.append(self._write(count, time_ns, _CODE[verb], pod_rows, node_rows, value))
+            self._first.append(self._write(count, time_ns, _EVENT_CODES[verb], pod_rows, node_rows, value))
             self.entries += 1
 
     def append_many(
@@ -108,11 +108,11 @@ class Journal:
         self._first.frombytes((firsts + start).tobytes())
         self.entries = self.dropped + len(self._first)
 
-    def _write(self, count: int, *given: Any) -> int:
+    def _write(self, count: int, *values: Any) -> int:
         """Append `count` rows, with one argument per column, and return the index of the first."""
         rows = slice(self._grow(count), self._length)
-        time_ns, verb, pod, node, value = self._data
-        time_ns[rows], verb[rows], pod[rows], node[rows], value[rows] = given
+        time_ns, event_types, pod, node, value = self._data
+        time_ns[rows], event_types[rows], pod[rows], node[rows], value[rows] = values
         return self._length - count
 
     def _grow(self, count: int) -> int:
@@ -120,9 +120,9 @@ class Journal:
         start = self._length
         self._length += count
         if self._length > len(self._data[0]):
-            room = max(self._length, 2 * len(self._data[0]), 64)
+            capacity = max(self._length, 2 * len(self._data[0]), 64)
             for k, column in enumerate(self._data):
-                self._data[k] = np.empty(room, dtype=column.dtype)
+                self._data[k] = np.empty(capacity, dtype=column.dtype)
                 self._data[k][:start] = column[:start]
         return start
 
@@ -147,12 +147,12 @@ class Journal:
         if since >= self.entries:
             return []
         # Several controllers read the same few entries in turn, so they are cached.
-        begin, told = self._told
-        if not begin <= since <= begin + len(told) or len(told) > _FEW:
-            begin, told = self._told = since, []
-        if begin + len(told) < self.entries:
-            told += self._read(begin + len(told))
-        return told[since - begin :]
+        begin, cached = self._told
+        if not begin <= since <= begin + len(cached) or len(cached) > _MAX_CACHED_CHANGES:
+            begin, cached = self._told = since, []
+        if begin + len(cached) < self.entries:
+            cached += self._read(begin + len(cached))
+        return cached[since - begin :]
 
     def _position(self, entry: int) -> int:
         if entry < self.dropped:
@@ -164,17 +164,17 @@ class Journal:
 
     def _read(self, since: int) -> list[Change]:
         edges = [*self._first[self._position(since) :], self._length]
-        time_ns, verb, pod, node, value = self._data
+        time_ns, event_types, pod, node, value = self._data
         return [
-            self._change(VERBS[verb.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
+            self._change(VERBS[event_types.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
             for k, stop in pairwise(edges)
         ]
 
     @staticmethod
-    def _change(verb: str, time_ns: int, pod_rows: Ints, node_rows: Ints, value: Ints) -> Change:
-        if verb != "BOUND":
-            return Change(time_ns, verb, pod_rows, node_rows, value.item(0))
-        return Change(time_ns, verb, pod_rows, node_rows, 0, value if np.count_nonzero(value) else None)
+    def _change(event_type: str, time_ns: int, pod_rows: Ints, node_rows: Ints, value: Ints) -> Change:
+        if event_type != "BOUND":
+            return Change(time_ns, event_type, pod_rows, node_rows, value.item(0))
+        return Change(time_ns, event_type, pod_rows, node_rows, 0, value if np.count_nonzero(value) else None)
 
     def pods_since(self, since: int) -> Ints:
         """Return the pods affected by the entries from number `since` onward.
@@ -206,9 +206,9 @@ class Journal:
             Views of the event type, pod, node and time columns.
         """
         start = self._first[self._position(since)] if since < self.entries else self._length
-        at_ns, verb, pod, node, _ = self._data
+        at_ns, event_types, pod, node, _ = self._data
         rows = slice(start, self._length)
-        return Record(verb[rows], pod[rows], node[rows], at_ns[rows])
+        return Record(event_types[rows], pod[rows], node[rows], at_ns[rows])
 
     def pods_of(self, verb: str, since: int) -> Ints:
         """Return the pods of one event type, from a journal row onward.
@@ -225,8 +225,8 @@ class Journal:
         int64[n]
             Pod rows, in journal order.
         """
-        _, verbs, pods, _, _ = self._data
-        return np.asarray(pods[since : self._length][verbs[since : self._length] == _CODE[verb]])
+        _, event_types, pods, _, _ = self._data
+        return np.asarray(pods[since : self._length][event_types[since : self._length] == _EVENT_CODES[verb]])
 
     def pods_at(self, verb: str, from_ns: int) -> Ints:
         """Return the pods of one event type, from a time onward.
@@ -243,9 +243,9 @@ class Journal:
         int64[n]
             Pod rows, in journal order.
         """
-        time_ns, verbs, pods, _, _ = self._data
+        time_ns, event_types, pods, _, _ = self._data
         recent = slice(time_ns[: self._length].searchsorted(from_ns), self._length)
-        return np.asarray(pods[recent][verbs[recent] == _CODE[verb]])
+        return np.asarray(pods[recent][event_types[recent] == _EVENT_CODES[verb]])
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
         """Return a copy of the journal's columns.

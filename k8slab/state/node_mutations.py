@@ -12,12 +12,12 @@ from k8slab.domain.columns import Codes, Names, Taints
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import Images
 from k8slab.errors import StateConflict
-from k8slab.state.inputs import as_amounts, as_codes, refuse_clashes, same_length
+from k8slab.state.inputs import as_amounts, as_codes, check_lengths, check_unique_names
 from k8slab.state.queries import StateQueries
 from k8slab.units import counted
 
 
-class NodeVerbs(StateQueries):
+class NodeMutations(StateQueries):
     """Methods that add, update and remove nodes."""
 
     def add_nodes(
@@ -70,17 +70,17 @@ class NodeVerbs(StateQueries):
             names = names if isinstance(names, Names) else Names(names)
             count = len(names)
             amounts = as_amounts(allocatable, (len(self.schema), count), "allocatable of nodes")
-            extra = None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
+            unattributed = None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
-            same_length(count, {"taints": taints, "images": images, **(labels or {})})
-            refuse_clashes("node", names, self._node_names, self.node_alive)
+            check_lengths(count, {"taints": taints, "images": images, **(labels or {})})
+            check_unique_names("node", names, self._node_names, self.node_alive)
             rows = np.arange(self.node_count, self.node_count + count)
             self._node_names.extend(names)
             self._node_alive.extend(count, there)
             self._node_state.extend(count, codes)
             self._allocatable.extend(count, amounts)
-            self._requested.extend(count, extra)
-            self._foreign.extend(count, extra)
+            self._requested.extend(count, unattributed)
+            self._foreign.extend(count, unattributed)
             self._node_taints.extend(count, Codes.constant((), count) if taints is None else taints)
             self._node_labels.extend(count, labels)
             self._node_images.extend(count, images)
@@ -104,9 +104,9 @@ class NodeVerbs(StateQueries):
         """
         with self.lock:
             self._alive_nodes(node_row)
-            held = len(self.pods_on(node_row))
-            if held:
-                raise StateConflict(f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(held, 'pod')}")
+            bound_count = len(self.pods_on(node_row))
+            if bound_count:
+                raise StateConflict(f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(bound_count, 'pod')}")
             self.node_alive[node_row] = False
             self._log("NODE_REMOVED", node_rows=node_row)
 

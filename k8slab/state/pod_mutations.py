@@ -13,12 +13,12 @@ from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names, Toleration
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import StateConflict
-from k8slab.state.accounting import Holding
+from k8slab.state.accounting import ResourceAccounting
 from k8slab.state.columns import FAILED, PENDING, RUNNING, SUCCEEDED, PodRows
-from k8slab.state.inputs import as_amounts, as_codes, as_priorities, refuse_clashes, same_length
+from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
 
 
-class PodVerbs(Holding):
+class PodMutations(ResourceAccounting):
     """Methods that move pods through their lifecycle."""
 
     def add_pods(
@@ -82,25 +82,25 @@ class PodVerbs(Holding):
             names = names if isinstance(names, Names) else Names(names)
             count = len(names)
             amounts = as_amounts(requests, (count, len(self.schema)), "requests of pods")
-            ranks = as_priorities(0 if priority is None else priority, count)
-            going = as_codes(leaving, count, len(LEAVING), "termination codes")
+            priorities = as_priorities(0 if priority is None else priority, count)
+            terminating = as_codes(leaving, count, len(LEAVING), "termination codes")
             columns = {"namespaces": namespaces, "tolerations": tolerations, "specs": specs}
-            same_length(count, {**columns, **(labels or {})})
-            refuse_clashes("pod", names, self._pod_names, self.pod_alive)
+            check_lengths(count, {**columns, **(labels or {})})
+            check_unique_names("pod", names, self._pod_names, self.pod_alive)
             rows = np.arange(self.pod_count, self.pod_count + count)
             self._pod_names.extend(names)
             self._pod_alive.extend(count, arrived)
             self._pod_phase.extend(count, PENDING)
             self._pod_node.extend(count)
             self._pod_last_node.extend(count)
-            self._pod_priority.extend(count, ranks)
-            self._lowest_priority = min(self._lowest_priority, int(np.min(ranks, initial=2**31 - 1)))
+            self._pod_priority.extend(count, priorities)
+            self._lowest_priority = min(self._lowest_priority, int(np.min(priorities, initial=2**31 - 1)))
             self._pod_request.extend(amounts)
             self._pod_namespace.extend(count, Codes.constant("default", count) if namespaces is None else namespaces)
             self._pod_tolerations.extend(count, Codes.constant((), count) if tolerations is None else tolerations)
             self._pod_labels.extend(count, labels)
             self._pod_specs.extend(count, specs)
-            self._pod_leaving.extend(count, going)
+            self._pod_leaving.extend(count, terminating)
             self._pod_started.extend(count, started_ns)
             self._pod_nominated.extend(count)
             self._devices.add_pods(count)
@@ -128,10 +128,10 @@ class PodVerbs(Holding):
             If a pod has already arrived.
         """
         with self.lock:
-            pods = self._pods_there(pod_rows)
-            early = ~self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self._pod_last_node.view[pods] < 0)
-            if not early.all():
-                first = int(pods[np.argmin(early)])
+            pods = self._check_pod_rows(pod_rows)
+            reserved = ~self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self._pod_last_node.view[pods] < 0)
+            if not reserved.all():
+                first = int(pods[np.argmin(reserved)])
                 raise StateConflict(f"pod {self.pod_name(first)!r} cannot arrive: it already exists or was removed")
             if len(pods):
                 self.pod_alive[pods] = True
@@ -168,23 +168,23 @@ class PodVerbs(Holding):
             assert len(pods) == len(nodes), f"{len(pods)} pods but {len(nodes)} nodes"
             if not len(pods):
                 return
-            waiting = (self.pod_phase[pods] == PENDING) & (self.pod_node[pods] < 0)
-            if not waiting.all():
-                first = int(pods[np.argmin(waiting)])
+            pending = (self.pod_phase[pods] == PENDING) & (self.pod_node[pods] < 0)
+            if not pending.all():
+                first = int(pods[np.argmin(pending)])
                 raise StateConflict(
-                    f"cannot bind pod {self.pod_name(first)!r}: {self._condition(first)}; "
+                    f"cannot bind pod {self.pod_name(first)!r}: {self._describe_status(first)}; "
                     "expected an unbound pending pod"
                 )
-            held = self._chosen_devices(pods, nodes, self.pod_request[pods], devices, force)
+            allocation = self._choose_devices(pods, nodes, self.pod_request[pods], devices, force)
             self._charge(pods, nodes, force)
-            taken = self._devices.hold(pods, nodes, held)
+            device_bits = self._devices.hold(pods, nodes, allocation)
             self.pod_node[pods] = nodes
             self.pod_last_node[pods] = nodes
             self.pod_nominated[pods] = -1
             self.pod_phase[pods] = RUNNING
             now_ns = self._now()
             self._start(pods, now_ns)
-            self._log("BOUND", pod_rows=pods, node_rows=nodes, value=taken, now_ns=now_ns)
+            self._log("BOUND", pod_rows=pods, node_rows=nodes, value=device_bits, now_ns=now_ns)
 
     def unbind(self, pod_rows: PodRows) -> None:
         """Evict pods: release their resources, and make them pending again.
@@ -202,7 +202,7 @@ class PodVerbs(Holding):
         with self.lock:
             pods = self._alive_pods(pod_rows)
             for pod in pods[self.pod_node[pods] < 0][:1].tolist():
-                raise StateConflict(f"cannot unbind pod {self.pod_name(pod)!r}: {self._condition(pod)}, not bound")
+                raise StateConflict(f"cannot unbind pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound")
             if len(pods):
                 self._log("UNBOUND", pod_rows=pods, node_rows=self._release(pods))
                 self.pod_phase[pods] = PENDING
@@ -230,7 +230,7 @@ class PodVerbs(Holding):
             self._alive_nodes(nodes[nodes >= 0])
             for pod in pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)][:1].tolist():
                 raise StateConflict(
-                    f"cannot nominate pod {self.pod_name(pod)!r}: {self._condition(pod)}; "
+                    f"cannot nominate pod {self.pod_name(pod)!r}: {self._describe_status(pod)}; "
                     "expected an unbound pending pod"
                 )
             if len(pods):
@@ -271,9 +271,9 @@ class PodVerbs(Holding):
             If a pod is not bound to a node.
         """
         with self.lock:
-            pods = self._holding(pod_rows, "set ready")
+            pods = self._require_bound(pod_rows, "set ready")
             if len(pods):
-                self._note_unready(pods, at_ns)
+                self._record_unready(pods, at_ns)
                 self._pod_ready.view[pods] = at_ns
                 self._log("READY", pod_rows=pods, value=at_ns)
 
@@ -295,9 +295,9 @@ class PodVerbs(Holding):
             If a pod is not bound to a node.
         """
         with self.lock:
-            pods = self._holding(pod_rows, "restart")
+            pods = self._require_bound(pod_rows, "restart")
             if len(pods):
-                self._note_unready(pods, at_ns + self._pod_startup.view[pods])
+                self._record_unready(pods, at_ns + self._pod_startup.view[pods])
                 self._pod_runs.view[pods] = at_ns
                 self._pod_ready.view[pods] = at_ns + self._pod_startup.view[pods]
                 self._pod_restarts.view[pods] += 1
@@ -414,12 +414,12 @@ class PodVerbs(Holding):
         """
         with self.lock:
             row = self._alive_pods(pod_row)
-            rank = None if priority is None else as_priorities(priority, 1)
+            priorities = None if priority is None else as_priorities(priority, 1)
             if request is not None:
                 self._resize(row, as_amounts(request, (len(self.schema),), "request"), force)
-            if rank is not None:
-                self.pod_priority[row] = rank
-                self._lowest_priority = min(self._lowest_priority, int(np.min(rank)))
+            if priorities is not None:
+                self.pod_priority[row] = priorities
+                self._lowest_priority = min(self._lowest_priority, int(np.min(priorities)))
             if labels is not None:
                 self._pod_labels.set(pod_row, labels)
             if namespace is not None:

@@ -9,7 +9,7 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taints
-from k8slab.domain.devices import Held
+from k8slab.domain.devices import DeviceAllocations
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, Record
@@ -17,7 +17,7 @@ from k8slab.errors import StateConflict
 from k8slab.state.columns import PENDING, PodRows, StateColumns
 
 # Up to this many rows are processed in Python, because one NumPy call costs as much as several iterations.
-FEW: Final = 8
+SMALL_BATCH: Final = 8
 
 
 class StateQueries(StateColumns):
@@ -154,7 +154,7 @@ class StateQueries(StateColumns):
         dict of str to str
         """
         with self.lock:
-            return self._node_labels.of(node_row)
+            return self._node_labels.row_labels(node_row)
 
     def node_label(self, key: str) -> Codes[str] | None:
         """Return every node's value of one label.
@@ -170,7 +170,7 @@ class StateQueries(StateColumns):
             One value per node row, or None if no node has ever had the label.
         """
         with self.lock:
-            return self._node_labels.get_one(key)
+            return self._node_labels.get_column(key)
 
     def pods_on(self, node_row: int | Ints) -> Ints:
         """Return the pods that are bound to some nodes.
@@ -186,10 +186,10 @@ class StateQueries(StateColumns):
             Pod rows, ascending.
         """
         with self.lock:
-            nodes = self._nodes_there(node_row)
+            nodes = self._check_node_rows(node_row)
             if len(nodes) == 1:
-                self._bound.read(self.journal, self.pod_node)
-                return self._bound.on(nodes.item(), self.pod_node)
+                self._bound.sync(self.journal, self.pod_node)
+                return self._bound.on_node(nodes.item(), self.pod_node)
             rows = self.ever_bound()
             return np.unique(rows[np.isin(self.pod_node[rows], node_row)])
 
@@ -226,23 +226,23 @@ class StateQueries(StateColumns):
                 images=self._node_images.get(),
                 bound=self._bound_pods,
                 bound_specs=self._pod_specs.get().values,
-                nominated=self._placed(self.pod_nominated) if self._has_promises() else None,
+                nominated=self._placed_pods(self.pod_nominated) if self._has_nominations() else None,
                 objects=self._objects,
                 devices=self._devices.nodes,
             )
 
     def _bound_pods(self) -> PlacedPods:
-        return self._placed(self.pod_node)
+        return self._placed_pods(self.pod_node)
 
-    def _has_promises(self) -> bool:
+    def _has_nominations(self) -> bool:
         # Called for every node view. The flag avoids scanning all pods if none has ever been nominated.
         return self._promises and bool((self.pod_nominated >= 0).any())
 
-    def _placed(self, node_rows: npt.NDArray[np.int32]) -> PlacedPods:
+    def _placed_pods(self, node_rows: npt.NDArray[np.int32]) -> PlacedPods:
         with self.lock:
             rows = np.flatnonzero(node_rows >= 0)
-            held = Held(*(column[rows] for column in self._devices.pods))
-            return PlacedPods(self.pod_columns(rows), node_rows[rows].astype(np.int64), held)
+            allocations = DeviceAllocations(*(column[rows] for column in self._devices.pods))
+            return PlacedPods(self.pod_columns(rows), node_rows[rows].astype(np.int64), allocations)
 
     def pod_columns(self, pod_rows: npt.NDArray[Any] | None = None) -> PodColumns:
         """Return the view of some pods that policies read.
@@ -258,11 +258,11 @@ class StateQueries(StateColumns):
             The pods, in the order of `pod_rows`.
         """
         with self.lock:
-            rows = self.pending_rows() if pod_rows is None else self._pods_there(pod_rows)
+            rows = self.pending_rows() if pod_rows is None else self._check_pod_rows(pod_rows)
             # A fresh run usually selects all rows in order. A slice then avoids copying every column.
-            whole = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
-            take = slice(None) if whole else rows
-            names = self.pod_names if whole else self._pod_names.take(rows)
+            all_rows = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
+            take = slice(None) if all_rows else rows
+            names = self.pod_names if all_rows else self._pod_names.take(rows)
             namespaces, tolerations = self._pod_namespace.get(), self._pod_tolerations.get()
             specs = self._pod_specs.get()
             return PodColumns(
@@ -321,45 +321,45 @@ class StateQueries(StateColumns):
 
     # A negative row is a valid NumPy index, so every mutation calls these checks before it touches a column.
 
-    def _nodes_there(self, node_rows: PodRows) -> Ints:
+    def _check_node_rows(self, node_rows: PodRows) -> Ints:
         nodes = np.array(node_rows, dtype=np.int64, ndmin=1)
-        for node in _beyond(nodes, self.node_count):
+        for node in _out_of_range(nodes, self.node_count):
             raise StateConflict(f"node row {node} does not exist: the state has {self.node_count:,} node rows")
         return nodes
 
     def _alive_nodes(self, node_rows: PodRows) -> Ints:
-        nodes = self._nodes_there(node_rows)
-        for gone in _removed(nodes, self.node_alive):
-            raise StateConflict(f"node {self.node_name(gone)!r} was removed")
+        nodes = self._check_node_rows(node_rows)
+        for removed in _removed(nodes, self.node_alive):
+            raise StateConflict(f"node {self.node_name(removed)!r} was removed")
         return nodes
 
-    def _pods_there(self, pod_rows: PodRows | npt.NDArray[Any]) -> Ints:
+    def _check_pod_rows(self, pod_rows: PodRows | npt.NDArray[Any]) -> Ints:
         pods = np.array(pod_rows, dtype=np.int64, ndmin=1)
-        for pod in _beyond(pods, self.pod_count):
+        for pod in _out_of_range(pods, self.pod_count):
             raise StateConflict(f"pod row {pod} does not exist: the state has {self.pod_count:,} pod rows")
         return pods
 
     def _alive_pods(self, pod_rows: PodRows) -> Ints:
-        pods = self._pods_there(pod_rows)
-        for gone in _removed(pods, self.pod_alive):
-            raise StateConflict(f"pod {self.pod_name(gone)!r} was removed")
-        if len(set(pods.tolist()) if len(pods) <= FEW else np.unique(pods)) != len(pods):
+        pods = self._check_pod_rows(pod_rows)
+        for removed in _removed(pods, self.pod_alive):
+            raise StateConflict(f"pod {self.pod_name(removed)!r} was removed")
+        if len(set(pods.tolist()) if len(pods) <= SMALL_BATCH else np.unique(pods)) != len(pods):
             values, counts = np.unique(pods, return_counts=True)
             raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} appears twice in one call")
         return pods
 
-    def _condition(self, pod_row: int) -> str:
+    def _describe_status(self, pod_row: int) -> str:
         phase = POD_PHASES[int(self.pod_phase[pod_row])].value
         node = int(self.pod_node[pod_row])
         return f"it is {phase}" + (f" on node {self.node_name(node)!r}" if node >= 0 else "")
 
 
-def _beyond(rows: Ints, count: int) -> list[int]:
+def _out_of_range(rows: Ints, count: int) -> list[int]:
     """Return the rows that are not in 0..count - 1."""
-    suspects = rows if len(rows) <= FEW else rows[(rows < 0) | (rows >= count)]
-    return [row for row in suspects.tolist() if not 0 <= row < count]
+    candidates = rows if len(rows) <= SMALL_BATCH else rows[(rows < 0) | (rows >= count)]
+    return [row for row in candidates.tolist() if not 0 <= row < count]
 
 
 def _removed(rows: Ints, alive: npt.NDArray[np.bool_]) -> list[int]:
-    suspects = rows if len(rows) <= FEW else rows[~alive[rows]]
-    return [row for row in suspects.tolist() if not alive[row]]
+    candidates = rows if len(rows) <= SMALL_BATCH else rows[~alive[rows]]
+    return [row for row in candidates.tolist() if not alive[row]]

@@ -28,12 +28,12 @@ class Column:
         # A view would be unpickled as an independent array.
         return self._data, self._fill, self._length
 
-    def __setstate__(self, kept: tuple[npt.NDArray[Any], int, int]) -> None:
-        self._data, self._fill, self._length = kept
+    def __setstate__(self, state: tuple[npt.NDArray[Any], int, int]) -> None:
+        self._data, self._fill, self._length = state
         self.view = self._data[..., : self._length]
 
     @property
-    def whole(self) -> npt.NDArray[Any]:
+    def buffer(self) -> npt.NDArray[Any]:
         """The backing array, including spare capacity. It is always contiguous, so kernels compile once."""
         return self._data
 
@@ -106,8 +106,8 @@ class Grid:
         """Append `count` rows of zeros."""
         self._length += count
         if self._length > len(self._data):
-            more = max(self._length, 2 * len(self._data)) - len(self._data)
-            self._data = np.pad(self._data, ((0, more), (0, 0)))
+            extra_rows = max(self._length, 2 * len(self._data)) - len(self._data)
+            self._data = np.pad(self._data, ((0, extra_rows), (0, 0)))
 
     def keep(self, rows: Ints) -> None:
         """Drop all but these rows."""
@@ -194,11 +194,11 @@ class LabelTable:
     def get(self) -> Mapping[str, Codes[str]]:
         return _Labels(dict(self._columns), self._length)
 
-    def of(self, row: int) -> dict[str, str]:
+    def row_labels(self, row: int) -> dict[str, str]:
         """Return the labels of one row."""
         return {key: value for key, column in self._columns.items() if (value := column[row]) is not None}
 
-    def get_one(self, key: str) -> Codes[str] | None:
+    def get_column(self, key: str) -> Codes[str] | None:
         """Return the column of one label key, or None if no row has ever had it."""
         return self._columns[key].get() if key in self._columns else None
 

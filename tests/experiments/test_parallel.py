@@ -16,7 +16,7 @@ import pytest
 from k8slab import errors
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import parallel as module
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 
 
 def squared_by(number):
@@ -25,13 +25,13 @@ def squared_by(number):
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_task_is_done_once(workers):
-    found = dict(side_by_side(squared_by, range(5), workers))
+    found = dict(run_in_processes(squared_by, range(5), workers))
     assert {number: square for number, (square, _) in found.items()} == {number: number**2 for number in range(5)}
     assert (os.getpid() in {process for _, process in found.values()}) == (workers == 1)
 
 
 def test_long_work_is_shared_once_it_has_lasted(monkeypatch):
-    monkeypatch.setattr(module, "PATIENCE_S", 0.2)
+    monkeypatch.setattr(module, "POOL_START_DELAY_S", 0.2)
     monkeypatch.setattr("loky.cpu_count", lambda: 2)
     here = os.getpid()
 
@@ -39,7 +39,7 @@ def test_long_work_is_shared_once_it_has_lasted(monkeypatch):
         time.sleep(0.5 if os.getpid() == here else 0)
         return os.getpid()
 
-    found = dict(side_by_side(slow, range(4)))
+    found = dict(run_in_processes(slow, range(4)))
     assert sorted(found) == [0, 1, 2, 3]
     assert found[0] == here
     assert here not in {found[number] for number in (1, 2, 3)}
@@ -47,7 +47,7 @@ def test_long_work_is_shared_once_it_has_lasted(monkeypatch):
 
 def test_what_cannot_leave_this_process_is_done_here():
     locks = [threading.Lock(), threading.Lock()]
-    assert dict(side_by_side(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
+    assert dict(run_in_processes(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
 
 
 def test_what_a_task_raises_comes_through():
@@ -55,11 +55,11 @@ def test_what_a_task_raises_comes_through():
         raise UnknownName("policy", "best-fitt", ["best-fit"])
 
     with pytest.raises(UnknownName, match="did you mean 'best-fit'"):
-        list(side_by_side(fails, range(2), 2))
+        list(run_in_processes(fails, range(2), 2))
     with pytest.raises(K8slabError, match="a worker process died"):
-        list(side_by_side(os._exit, range(1, 3), 2))
+        list(run_in_processes(os._exit, range(1, 3), 2))
     with pytest.raises(InputError, match="workers=0: wanted 1 or more"):
-        list(side_by_side(squared_by, range(2), 0))
+        list(run_in_processes(squared_by, range(2), 0))
 
 
 def test_closing_the_iterator_cancels_running_tasks(tmp_path):
@@ -68,7 +68,7 @@ def test_closing_the_iterator_cancels_running_tasks(tmp_path):
         (tmp_path / str(seconds)).touch()
         return os.getpid()
 
-    results = side_by_side(finish_after, [0, 60, 60], 2)
+    results = run_in_processes(finish_after, [0, 60, 60], 2)
     _, worker = next(results)
     results.close()
     for process in multiprocessing.active_children():

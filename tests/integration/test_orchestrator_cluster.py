@@ -17,7 +17,7 @@ from k8slab.domain.raft.errors import MembershipError, MemberStopped, NotCommitt
 from k8slab.errors import InputError
 from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
-from k8slab.infrastructure.replicated import STATE_VERBS
+from k8slab.infrastructure.replicated import STATE_MUTATIONS
 from k8slab.state import ClusterState
 from tests.support.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, told
 
@@ -247,8 +247,8 @@ def test_every_verb_that_changes_a_state_is_an_intent():
         if not name.startswith("_") and re.search(r"self\._log\(|self\._stamp\(", inspect.getsource(verb))
     }
     # Stretches of simulated runs alone are played; services, budgets and the like are in no journal.
-    assert changes - {"play"} | {"set_objects"} == set(STATE_VERBS)
-    assert all(callable(getattr(ClusterState, verb)) for verb in STATE_VERBS)
+    assert changes - {"play"} | {"set_objects"} == set(STATE_MUTATIONS)
+    assert all(callable(getattr(ClusterState, verb)) for verb in STATE_MUTATIONS)
 
 
 def test_threads_may_ask_while_members_live_by_the_wall_clock():
@@ -300,7 +300,7 @@ def test_a_follower_changes_nothing_while_it_takes_in_what_was_decided():
     follower = next(member for member in trio.members.values() if not member.leads)
     leader.schedule_pod(pod("p"))
     leader.consensus.send_heartbeats()
-    verbs, busy = follower._intents._verbs, threading.Event()
+    verbs, busy = follower._intents._handlers, threading.Event()
     save = verbs["save_pod"]
     # It takes a while, in which another thread asks.
     verbs["save_pod"] = lambda *given: (busy.set(), time.sleep(0.3), save(*given))[2]

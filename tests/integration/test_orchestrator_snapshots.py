@@ -184,19 +184,19 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
         live.budgets: {"_scales"},
         live.rows: {"_record", "emit"},
         live._health._monitor: {"_heartbeats", "_detector", "_cordoned", "_watchers", "_truth"},
-        live._health._lifecycle: {"_evictor", "_rates", "_threshold", "_period_ns", "_daemons", "_passed"},
+        live._health._lifecycle: {"_evictor", "_rates", "_threshold", "_period_ns", "_daemons", "_checked_version"},
         live._health.prober: {"_restarts", "_probes_of", "_startup", "_down", "_report"},
         live._health.restarts: {"_backoff", "_policy_of", "_move_after", "_move", "_restarted"},
     }
     for thing, own in others.items():
         assert vars(thing).keys() - set(thing.MEMORY) - given - set(getattr(thing, "VERBS", ())) == own
-    parts = leader._intents._image()["parts"]
+    parts = leader._intents._take_snapshot()["parts"]
     assert parts["state"].keys() == vars(leader.pods.state).keys() - {"_clock", "_intents", "lock", "schema"}
     assert parts["records"].keys() == {"pods", "nodes", "claims", "stranded"}
     # Who asks whom, or what is read off the state by whoever comes to lead; no VPA sizes workloads live.
     assert vars(live.workloads).keys() - parts["workloads"].keys() == {
-        "_state", "_sink", "_intents", "_again", "_born", "_dirty", "_members", "_gone", "_refused", "_retry_ns",
-        "_seen", "_setbacks", "_sized", "daemon_filter",
+        "_state", "_sink", "_intents", "_requeue_ns", "_on_create", "_dirty", "_members", "_removed", "_rejections", "_retry_ns",
+        "_seen", "_failure_streaks", "_request_overrides", "daemon_filter",
     }  # fmt: skip
 
 

@@ -32,7 +32,7 @@ from k8slab.domain.models import (
     ScalingDirection,
     SelfHealingEvent,
 )
-from k8slab.domain.pod_autoscaling.threshold import next_to_leave, threshold_direction, utilization_percent
+from k8slab.domain.pod_autoscaling.threshold import next_to_remove, threshold_direction, utilization_percent
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec, PodTerm, Requirement
 from k8slab.errors import InputError
 from k8slab.infrastructure import (
@@ -596,10 +596,10 @@ def test_who_leaves_first():
     old, young = replicas(2, 0.5)
     young.created_at = START + MINUTE
     waits = replace(old, phase=PENDING)
-    assert next_to_leave([]) is None
-    assert next_to_leave([young, old]) is young
-    assert next_to_leave([young, waits, old]) is waits
-    assert next_to_leave([old, replace(old, pod_id="last")]).pod_id == "last"
+    assert next_to_remove([]) is None
+    assert next_to_remove([young, old]) is young
+    assert next_to_remove([young, waits, old]) is waits
+    assert next_to_remove([old, replace(old, pod_id="last")]).pod_id == "last"
 
 
 def place(pods, nodes, wanted: list[Pod]) -> None:

@@ -17,7 +17,7 @@ from numba.core.errors import TypingError
 
 import k8slab
 from k8slab.kernels._numba import compile_notice, jit, sources
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 
 INNER = """
 from k8slab.kernels._numba.jit import kernel
@@ -36,7 +36,7 @@ def run(x):
 """
 ASK = """
 from k8slab.kernels._numba import compile_notice
-compile_notice.listen(lambda: print("compiling"))
+compile_notice.add_listener(lambda: print("compiling"))
 from k8slab.kernels.outer import run
 print(run(20))
 """
@@ -194,7 +194,7 @@ def _add_twice(numbers, more):
     return _add(numbers, more) + np.zeros(3).shape[0]
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _add_often(numbers, more):
     return _add_twice(numbers, more) + _add(numbers, 10)
 
@@ -231,7 +231,7 @@ class _Whole(NamedTuple):
     half: float
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _of_part(part, k):
     part.numbers[k] += 1
     return part.sign * part.numbers[k]
@@ -247,7 +247,7 @@ def _same(whole):
     return whole
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _of_whole(whole, maybe, scale):
     total = 0.0
     for k in range(whole.grid.shape[0]):
@@ -358,20 +358,20 @@ def test_where_nothing_can_be_written_each_process_compiles(package, tmp_path):
 
 def test_the_listener_is_told_once():
     told: list[str] = []
-    compile_notice.listen(lambda: told.append("once"))
-    compile_notice.tell()
-    compile_notice.tell()
+    compile_notice.add_listener(lambda: told.append("once"))
+    compile_notice.notify()
+    compile_notice.notify()
     assert told == ["once"]
 
 
 @pytest.mark.parametrize(("listens", "looks", "said"), [(False, True, 1), (False, False, 0), (True, True, 0)])
 def test_who_sits_before_the_screen_is_told_where_nobody_listens(listens, looks, said, monkeypatch, capsys):
-    monkeypatch.setattr(compile_notice, "_told", False)
+    monkeypatch.setattr(compile_notice, "_notified", False)
     monkeypatch.setattr(compile_notice, "_listeners", [lambda: None] if listens else [])
     monkeypatch.setattr(sys.stderr, "isatty", lambda: looks, raising=False)
     monkeypatch.delitem(sys.modules, "ipykernel", raising=False)
     for _ in range(2):
-        compile_notice.tell()
+        compile_notice.notify()
     assert capsys.readouterr().err == f"{compile_notice.MESSAGE}\n" * said
 
 
@@ -381,7 +381,7 @@ def test_a_numba_that_was_not_tried_compiles_its_own_way():
 
     from k8slab.kernels._numba.dispatcher import Kernel
 
-    assert version_info.short in jit._TRIED
+    assert version_info.short in jit._TESTED_VERSIONS
     tried, untried = (jit._dispatcher(add, {"nogil": True}, version) for version in (version_info.short, (0, 61)))
     assert isinstance(tried, Kernel)
     assert not isinstance(untried, Kernel)

@@ -18,7 +18,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, PodSpec, PodTerm, Requirement
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Evaluation, Policy, plugins
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.preemption import DefaultPreemption
@@ -46,7 +46,7 @@ def spec_of(**said: Any) -> Codes[PodSpec]:
 
 def judged(cluster: Cluster, workload: Workload, policy: str | Policy = "kube-default", pod: int = 0) -> Evaluation:
     chosen = k8slab.policy(policy) if isinstance(policy, str) else policy
-    return chosen.evaluate(*columns(cluster, workload), pod)
+    return chosen.evaluate(*build_columns(cluster, workload), pod)
 
 
 def named(*names: str) -> NodeTerm:
@@ -336,7 +336,7 @@ def test_a_policy_without_a_post_filter_refuses_to_preempt() -> None:
     low = pods_of((8, 1), name="low", priority=np.array([-5], dtype=np.int32))
     cluster, workload = nodes_of((10, 10), bound=low, bound_node=[0]), pods_of((8, 1))
     best_fit = k8slab.policy("best-fit")
-    snapshot = best_fit.snapshot(*columns(cluster, workload))
+    snapshot = best_fit.snapshot(*build_columns(cluster, workload))
     found = best_fit.judge(snapshot, 0)
     with pytest.raises(InputError, match="policy 'best-fit' preempts no pods: it has no post_filter"):
         best_fit.preempt(snapshot, 0, found)

@@ -11,7 +11,7 @@ from k8slab.domain.devices import default_allocation, request_limits
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.errors import UnknownName
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.kernels.scheduling import gpu_fit
 from k8slab.policies import gpu_policy_names
 from k8slab.policies.feasibility import gpu_model_matters, suits_fgd
@@ -212,8 +212,8 @@ def simulate_churn(policy, seed):
 @pytest.mark.parametrize("seed", range(3))
 def test_compiled_simulation_matches_numpy(seed, monkeypatch):
     compiled = simulate_churn("kube-default", seed)
-    monkeypatch.setattr(indexed_placer, "may_look_node_by_node", lambda *_: False)
-    monkeypatch.setattr(victims, "knows_rules", lambda _: False)
+    monkeypatch.setattr(indexed_placer, "is_node_local", lambda *_: False)
+    monkeypatch.setattr(victims, "kernel_supports", lambda _: False)
     assert compiled.equals(simulate_churn("kube-default", seed))
     assert compiled["evictions"].any()
 
@@ -234,8 +234,8 @@ def test_daemon_sets_respect_devices_and_models():
 
 def test_scenarios_select_the_gpu_model():
     settings = {"cluster": {"nodes": 1}, "deployment": [{"name": "web", "requests": {"cpu": 1}, "replicas": 1}]}
-    assert scenario_of(settings).simulation.gpu_model == "devices"
-    assert scenario_of(settings | {"gpu_model": "pooled"}).simulation.replaced(seed=1).gpu_model == "pooled"
+    assert build_scenario(settings).simulation.gpu_model == "devices"
+    assert build_scenario(settings | {"gpu_model": "pooled"}).simulation.replaced(seed=1).gpu_model == "pooled"
 
 
 def instance(name, gpus, model, price):

@@ -15,9 +15,9 @@ from k8slab.datasets import Cluster, Workload
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.run import POLICIES, run_fgd
 from k8slab.experiments.fgd.trace import read_trace
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import gpu_policy_names, plugins, policy
-from k8slab.policies.gpu_shapes import typical_of
+from k8slab.policies.gpu_shapes import build_typical
 from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS, pod_of
 from tests.support.gpu_inputs import cluster_of, workload_of
@@ -42,7 +42,7 @@ def test_both_paths_equal_naive(label, name, case, own):
             break
         taken.append((shape, count))
         covered += count
-    weight = typical_of(taken, len(pods), MODELS).weight.tolist()
+    weight = build_typical(taken, len(pods), MODELS).weight.tolist()
     typical = [(share, pod_of(shape)) for share, (shape, _) in zip(weight, taken, strict=True)]
     # By default scores are in parts of the cluster's largest node.
     cpu, milli = max(node.cpu for node in nodes), max(1000 * len(node.gpus) for node in nodes)
@@ -128,7 +128,7 @@ def test_room_is_left_for_the_gpus_of_a_promised_pod():
 
 
 def snapshot_of(name, rows, shapes, pods):
-    nodes, columns_of_pods = columns(cluster_of(rows), workload_of(shapes, pods))
+    nodes, columns_of_pods = build_columns(cluster_of(rows), workload_of(shapes, pods))
     return policy(name).snapshot(nodes, columns_of_pods)
 
 

@@ -14,11 +14,11 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from k8slab.datasets import Cluster, Workload
-from k8slab.experiments.conformance.kube_scheduler import actual
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.conformance.kube_scheduler import run_scenario
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.policy import Policy
 from k8slab.policies.profile import policy_from_configuration
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from tests.reference.kube.filters import spread_constraints
 from tests.reference.kube.generate import PLUGINS, mixed_scenarios, nodes, random_scenario, scenarios
 from tests.reference.kube.objects import Cluster as TwinCluster
@@ -39,7 +39,7 @@ some = settings(max_examples=at_least(20))
 
 
 def assert_as_the_twin(case: Json) -> None:
-    wrong = list(differences(expectation(case), actual(case)))
+    wrong = list(differences(expectation(case), run_scenario(case)))
     assert not wrong, "\n".join(wrong[:5])
 
 
@@ -115,7 +115,7 @@ def test_the_order_of_nodes_changes_nothing(category: str, data: st.DataObject) 
         image["sizeBytes"] = 2**29
     turned = copy.deepcopy(case)
     turned["nodes"]["items"] = data.draw(st.permutations(turned["nodes"]["items"]))
-    assert list(differences(actual(case), actual(turned))) == []
+    assert list(differences(run_scenario(case), run_scenario(turned))) == []
 
 
 def images_of(case: Json) -> Iterator[Json]:
@@ -136,7 +136,7 @@ def test_a_node_that_fails_a_filter_changes_nothing_elsewhere(category: str, dat
     case = data.draw(mixed_scenarios(category))
     more = copy.deepcopy(case)
     more["nodes"]["items"].append(data.draw(nodes(NEW)))
-    before, after = actual(case), actual(more)
+    before, after = run_scenario(case), run_scenario(more)
     assume(not after.get("filter", {}).get(NEW, {"feasible": True})["feasible"])
     new = after["filter"].pop(NEW)
     assert new["reasons"]
@@ -187,7 +187,7 @@ def policy_of(case: Json) -> Policy:
     return policy_from_configuration({"profiles": [{"pluginConfig": case.get("pluginConfig") or []}]})
 
 
-def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> Snapshot:
+def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> SchedulingSnapshot:
     """The cluster of a sequence before its pending pods; some of which may be bound beforehand, under other names."""
     pods = copy.deepcopy(case["pending"]["items"])
     for name, node in (bound or {}).items():
@@ -202,7 +202,7 @@ def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> Snapshot:
     items = [{**item, "kind": kind} for key, kind in kinds.items() for item in case.get(key, {}).get("items", [])]
     cluster = Cluster.from_kubernetes({"kind": "List", "items": items})
     workload = Workload.from_kubernetes({"kind": "PodList", "items": pods}, which="given")
-    return policy_of(case).snapshot(*columns(cluster, workload))
+    return policy_of(case).snapshot(*build_columns(cluster, workload))
 
 
 @st.composite
@@ -263,12 +263,12 @@ def test_a_trial_leaves_everything_as_it_was(drawn: tuple[Json, list[tuple[int, 
         snapshot.assume(pod, row)
     before = kept(snapshot)
     row = data.draw(st.integers(0, len(snapshot.nodes) - 1))
-    guests = snapshot.guests(row)
+    guests = snapshot.residents(row)
     with snapshot.trial(row) as trial:
         for guest in data.draw(st.permutations(guests)):
-            trial.remove(guest.crowd, guest.row)
+            trial.remove(guest.pod_set, guest.row)
             if data.draw(st.booleans()):
-                trial.add(guest.crowd, guest.row)
+                trial.add(guest.pod_set, guest.row)
         for other in snapshot.nominated_to(row, 0):
             trial.add(snapshot.nominated, other)
     assert kept(snapshot) == before
@@ -299,12 +299,12 @@ def test_a_node_that_is_not_ready_is_refused_by_its_taint() -> None:
     taints = [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute"}]
     unready = node("n", status={"conditions": [{"type": "Ready", "status": "False"}]}, taints=taints)
     refused = scenario([unready], [], pod=pod("p"))
-    assert actual(refused)["filter"]["n"]["plugin"] == "TaintToleration"
+    assert run_scenario(refused)["filter"]["n"]["plugin"] == "TaintToleration"
     assert_as_the_twin(refused)
     tolerant = pod(
         "p", tolerations=[{"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute"}]
     )
-    assert actual(scenario([unready], [], pod=tolerant))["filter"] == {"n": {"feasible": True}}
+    assert run_scenario(scenario([unready], [], pod=tolerant))["filter"] == {"n": {"feasible": True}}
 
 
 def test_the_number_of_pods_is_no_resource_to_score() -> None:
@@ -312,7 +312,7 @@ def test_the_number_of_pods_is_no_resource_to_score() -> None:
     fit = {"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": "LeastAllocated", **resources}}}
     balance = {"name": "NodeResourcesBalancedAllocation", "args": resources}
     case = scenario([node("n")], [], pod=pod("p", requests={"memory": "1Gi"}), pluginConfig=[fit, balance])
-    told = actual(case)
+    told = run_scenario(case)
     assert told["scores"]["n"]["plugins"]["NodeResourcesFit"]["raw"] == 97  # cpu alone: 3900 of 4000
     assert "NodeResourcesBalancedAllocation" in told["skippedScore"]
     assert_as_the_twin(case)
@@ -326,7 +326,7 @@ def test_of_equal_victims_those_that_a_budget_protects_are_told_first() -> None:
     preemptor = pod("p", requests={"cpu": "4"}, priority=9)
     case = scenario([node("n")], bound, pod=preemptor, podDisruptionBudgets={"items": [budget]})
     case["category"] = "preemption"
-    assert actual(case)["preemption"]["victims"] == ["default/kept", "default/free"]
+    assert run_scenario(case)["preemption"]["victims"] == ["default/kept", "default/free"]
     assert_as_the_twin(case)
 
 
@@ -334,7 +334,7 @@ def test_an_empty_domain_is_not_a_missing_one() -> None:
     term = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "x"}}}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     case = scenario([node("n", {"rack": ""}), node("m")], [pod("q", "n")], pod=pod("p", affinity=apart))
-    assert [verdict["feasible"] for verdict in actual(case)["filter"].values()] == [False, True]
+    assert [verdict["feasible"] for verdict in run_scenario(case)["filter"].values()] == [False, True]
     assert_as_the_twin(case)
 
 
@@ -353,5 +353,5 @@ def test_the_pods_of_a_sequence_leave_room_for_nominated_ones() -> None:
     nominated = pod("m", requests={"cpu": "3"}, status={"nominatedNodeName": "n"})
     case = scenario([node("n")], [], pending={"items": [pod("p", requests={"cpu": "2"})]})
     case["nominatedPods"] = {"items": [nominated]}
-    assert actual(case)["steps"][0]["message"] == "0/1 nodes are available: 1 Insufficient cpu."
+    assert run_scenario(case)["steps"][0]["message"] == "0/1 nodes are available: 1 Insufficient cpu."
     assert_as_the_twin(case)

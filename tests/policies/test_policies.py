@@ -106,10 +106,10 @@ def test_amounts_beyond_exact_floats_are_decided_in_integers(name, problem, seed
 def test_classes_without_a_column_decide_alike(name, problem, seed, ties, look):
     assume(not dislikes(problem[0]))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tree, "FEW", 0)
-        patch.setattr(tree, "_LOOK_NS", look)
-        patch.setattr(tree, "_LOOK_NODE_NS", {"lowest": 0.0, "random": 0.0})
-        patch.setattr(tree, "_KEEP_NS", 0.0)
+        patch.setattr(tree, "FEW_CLASSES", 0)
+        patch.setattr(tree, "_SEARCH_NS", look)
+        patch.setattr(tree, "_SEARCH_NODE_NS", {"lowest": 0.0, "random": 0.0})
+        patch.setattr(tree, "_MAINTAIN_NS", 0.0)
         rows = placed(policies.policy(name), *problem, "tree", seed=seed, ties=ties)
     assert rows == placed(policies.policy(name), *problem, "stepwise", seed=seed, ties=ties)
 

@@ -10,18 +10,18 @@ import pytest
 
 from k8slab import Cluster, Workload, compare
 from k8slab.domain.api_parsing import (
-    equality_of,
-    node_term_of,
-    node_terms_of,
-    preferred_node_terms_of,
-    selector_of,
-    spread_constraint_of,
+    parse_match_labels,
+    parse_node_term,
+    parse_node_terms,
+    parse_preferred_node_terms,
+    parse_selector,
+    parse_spread_constraint,
 )
 from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import Policy, plugins, policy
 from k8slab.policies.preemption import DefaultPreemption
-from k8slab.policies.profile import DEFAULT_WEIGHTS, EXTENSION_POINTS, PASSED_OVER, policy_from_configuration
+from k8slab.policies.profile import DEFAULT_WEIGHTS, EXTENSION_POINTS, IGNORED_PLUGINS, policy_from_configuration
 from k8slab.policies.sampling import Sampling
 
 HEADER = {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration"}
@@ -75,8 +75,8 @@ def test_what_says_nothing_is_the_default_profile(source: Json) -> None:
 
 def test_every_plugin_of_the_default_profile_is_known_or_passed_over() -> None:
     ours = {*FILTERS, *WEIGHTS, "SchedulingGates", "DefaultPreemption"}
-    assert ours | set(PASSED_OVER) == set(EXTENSION_POINTS)
-    assert not ours & set(PASSED_OVER)
+    assert ours | set(IGNORED_PLUGINS) == set(EXTENSION_POINTS)
+    assert not ours & set(IGNORED_PLUGINS)
     assert {name: weight for name, weight in WEIGHTS.items() if weight != 1} == DEFAULT_WEIGHTS
 
 
@@ -421,13 +421,13 @@ def test_what_asks_others_is_said() -> None:
 
 
 def test_selectors() -> None:
-    assert selector_of(None, "s") is None
-    assert selector_of({}, "s") == ()
+    assert parse_selector(None, "s") is None
+    assert parse_selector({}, "s") == ()
     rule = {"key": "b", "operator": "NotIn", "values": ["2", "1"]}
-    assert selector_of({"matchExpressions": [rule], "matchLabels": {"c": "", "a": "1"}}, "s") == (
+    assert parse_selector({"matchExpressions": [rule], "matchLabels": {"c": "", "a": "1"}}, "s") == (
         Requirement("a", "In", ("1",)), Requirement("c", "In", ("",)), Requirement("b", "NotIn", ("2", "1"))
     )  # fmt: skip
-    assert equality_of({}, "s") == ()
+    assert parse_match_labels({}, "s") == ()
 
 
 @pytest.mark.parametrize(
@@ -444,7 +444,7 @@ def test_selectors() -> None:
 )
 def test_selectors_that_do_not_parse(found: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
-        selector_of(found, "s")
+        parse_selector(found, "s")
     assert message in str(caught.value)
 
 
@@ -456,33 +456,33 @@ def test_a_node_term_that_kube_scheduler_lets_match_nothing_is_kept_unless_told_
     ):
         term = {"matchExpressions": [rule]}
         kept = Requirement(rule["key"], rule["operator"], tuple(rule.get("values", ())))  # type: ignore[arg-type]
-        assert node_term_of(term, "t") == NodeTerm((kept,))
+        assert parse_node_term(term, "t") == NodeTerm((kept,))
         with pytest.raises(InputError, match=r"t\.matchExpressions\[0\]"):
-            node_term_of(term, "t", strict=True)
+            parse_node_term(term, "t", strict=True)
     with pytest.raises(InputError, match="did you mean 'matchFields'"):
-        node_term_of({"matchField": []}, "t", strict=True)
-    assert node_term_of({}, "t") == NodeTerm()
+        parse_node_term({"matchField": []}, "t", strict=True)
+    assert parse_node_term({}, "t") == NodeTerm()
 
 
 def test_node_terms() -> None:
-    assert node_terms_of(None, "t") is None
-    assert node_terms_of({}, "t") == ()
+    assert parse_node_terms(None, "t") is None
+    assert parse_node_terms({}, "t") == ()
     fields = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
     term = NodeTerm((), (Requirement("metadata.name", "In", ("n1",)),))
-    assert node_terms_of({"nodeSelectorTerms": [fields]}, "t") == (term,)
-    assert preferred_node_terms_of([{"weight": 0, "preference": fields}], "p") == ((0, term),)
+    assert parse_node_terms({"nodeSelectorTerms": [fields]}, "t") == (term,)
+    assert parse_preferred_node_terms([{"weight": 0, "preference": fields}], "p") == ((0, term),)
     with pytest.raises(InputError, match=r"p\[0\]\.weight is None; wanted a whole number"):
-        preferred_node_terms_of([{"preference": fields}], "p")
+        parse_preferred_node_terms([{"preference": fields}], "p")
 
 
 def test_spread_constraints() -> None:
     policies = {"nodeAffinityPolicy": "Ignore", "nodeTaintsPolicy": "Honor", "labelSelector": {}}
-    assert spread_constraint_of({**POINT, **policies}, "c") == SpreadConstraint("rack", 1, False, (), 1, False, True)
+    assert parse_spread_constraint({**POINT, **policies}, "c") == SpreadConstraint("rack", 1, False, (), 1, False, True)
     for change, message in (
         ({"whenUnsatisfiable": None}, "c.whenUnsatisfiable is None; wanted one of DoNotSchedule, ScheduleAnyway"),
         ({"maxSkew": 0}, "c.maxSkew is 0; wanted a whole number from 1"),
         ({"nodeTaintsPolicy": "honor"}, "c.nodeTaintsPolicy is 'honor'; wanted one of Honor, Ignore"),
     ):
         with pytest.raises(InputError) as caught:
-            spread_constraint_of({**POINT, **change}, "c")
+            parse_spread_constraint({**POINT, **change}, "c")
         assert message in str(caught.value)

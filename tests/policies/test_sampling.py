@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab import Cluster, Workload, policies
 from k8slab.errors import InputError
-from k8slab.experiments.scheduling.placement import columns
-from k8slab.policies.engine.stepwise import Run, place_stepwise
+from k8slab.experiments.scheduling.placement import build_columns
+from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.sampling import Sampling, node_order
 from tests.reference.kube.objects import Cluster as TwinCluster
 from tests.reference.kube.objects import Pod
@@ -35,7 +35,7 @@ BETA_ZONE, REGION = "failure-domain.beta.kubernetes.io/zone", "topology.kubernet
 @given(sequences(), PERCENTAGES, AT_LEAST, st.integers(0, 2**63 - 1), st.sampled_from(["lowest", "random"]), st.data())
 def test_the_scan_samples_as_stepwise_does(scenario, percentage, at_least, seed, ties, data):
     policy = policy_of(scenario).sampled(percentage, at_least=at_least)
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     given = {"seed": seed, "ties": ties, "search_start": data.draw(st.integers(0, 20))}
     slow = policy.place(*inputs, path="stepwise", **given)
     fast = policy.place(*inputs, **given, path=None if narrows(scenario) else "scan")
@@ -49,7 +49,7 @@ def test_the_scan_samples_as_stepwise_does(scenario, percentage, at_least, seed,
 @given(sequences(), PERCENTAGES, AT_LEAST, st.data())
 def test_pods_leave_as_stepwise_lets_them(scenario, percentage, at_least, data):
     policy = replace(policy_of(scenario).sampled(percentage, at_least=at_least), post_filter=None)
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     pods = len(inputs[1])
     leave = [data.draw(st.sampled_from([-1, *range(pod + 1, pods)])) for pod in range(pods)]
     slow, fast = (
@@ -66,14 +66,14 @@ def test_a_search_goes_on_where_the_last_call_ended(scenario, percentage, at_lea
     """Placed in two calls, the later one told of the earlier, pods go where they go in one."""
     policy = replace(policy_of(scenario).sampled(percentage, at_least=at_least), post_filter=None)
     cluster, workload = cluster_of(scenario), workload_of(scenario)
-    nodes, pods = columns(cluster, workload)
+    nodes, pods = build_columns(cluster, workload)
     once = policy.place(nodes, pods, path="stepwise", ties="lowest")
-    run = Run(policy, policy.snapshot(nodes, pods), 0, "lowest")
+    run = PlacementRun(policy, policy.snapshot(nodes, pods), 0, "lowest")
     part = min(first, len(pods))
     for pod in range(part):
         run.place(pod)
     start = run.snapshot.search_start
-    run = Run(policy, policy.snapshot(nodes, pods), 0, "lowest")
+    run = PlacementRun(policy, policy.snapshot(nodes, pods), 0, "lowest")
     placed = np.flatnonzero(once.node_rows[:part] >= 0)
     run.snapshot.assume_all(placed, once.node_rows[placed])
     run.snapshot.search_start = start
@@ -99,15 +99,15 @@ def test_samples_are_the_twins(scenario, percentage, at_least, data):
     search = Search(len(twin.nodes), percentage, at_least)
     steps = [step(twin, Pod(item), search) for item in scenario["pending"]["items"]]
     chosen = [int(told["chosen"][1:]) if "chosen" in told else -1 for told in steps]
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     assert policy.place(*inputs, path="stepwise", ties="lowest").node_rows.tolist() == chosen
 
 
 def test_how_many_are_enough_is_kube_schedulers_own() -> None:
     twin = Search(0, 0, 100)
     for nodes in (0, 1, 99, 100, 101, 199, 250, 1_000, 3_000, 5_000, 5_625, 6_000, 15_000, 100_000):
-        assert Sampling().wanted(nodes) == twin.wanted(nodes)
-    assert [Sampling(10).wanted(nodes) for nodes in (99, 500, 5_000)] == [99, 100, 500]
+        assert Sampling().nodes_to_find(nodes) == twin.wanted(nodes)
+    assert [Sampling(10).nodes_to_find(nodes) for nodes in (99, 500, 5_000)] == [99, 100, 500]
 
 
 def test_nodes_are_taken_zone_by_zone() -> None:
@@ -156,7 +156,7 @@ def test_a_search_that_finds_nothing_ends_where_it_began() -> None:
 def test_large_clusters_are_sampled_alike_by_all_ties() -> None:
     """400 of 1,000 nodes are looked at or more, with ties among many of them in an order that isn't that of rows."""
     cluster = Cluster.synthetic(1_000, zones=7)
-    inputs = columns(cluster, Workload.synthetic(150, 10, cluster=cluster))
+    inputs = build_columns(cluster, Workload.synthetic(150, 10, cluster=cluster))
     for policy in (policies.policy(name).sampled() for name in ("kube-default", "first-fit")):
         for ties in ("lowest", "random"):
             slow, fast = (policy.place(*inputs, path=path, ties=ties, seed=3) for path in ("stepwise", "scan"))

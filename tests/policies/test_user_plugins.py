@@ -16,7 +16,7 @@ from k8slab import Cluster, Workload, schedule
 from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.plugins import (
     BestFit,
     Decision,
@@ -49,7 +49,7 @@ def pods(count: int = 1) -> Workload:
 
 def decision() -> Decision:
     """p0 before the four nodes."""
-    return Decision.of(*columns(cluster_of_four(), pods()), 0)
+    return Decision.of(*build_columns(cluster_of_four(), pods()), 0)
 
 
 def function_of(*parameters: str, does=lambda *arrays: None):
@@ -376,7 +376,7 @@ def test_unknown_plugins_are_told_with_the_nearest():
 def test_without_takes_a_plugin_out_of_filters_and_scores():
     lenient = k8slab.policy("kube-default").without("TaintToleration")
     assert "TaintToleration" not in lenient.plugin_names
-    evaluation = lenient.evaluate(*columns(cluster_of_four(), pods()), 0)
+    evaluation = lenient.evaluate(*build_columns(cluster_of_four(), pods()), 0)
     assert evaluation.refusals[0][1].reason == "Insufficient example.com/nic"  # n1's taint "a" keeps no one away
     assert evaluation.feasible.tolist() == [False, True, False, True]
 

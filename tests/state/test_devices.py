@@ -13,10 +13,17 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 import k8slab
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.columns import Codes
-from k8slab.domain.devices import SLICE_LABEL, SLICING_LABEL, SLICINGS, device_capacity, fullest, idlest
+from k8slab.domain.devices import (
+    SLICE_LABEL,
+    SLICING_LABEL,
+    SLICINGS,
+    allocate_best_fit,
+    allocate_emptiest,
+    device_capacity,
+)
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
-from k8slab.experiments.scheduling.relaxed_pod import as_it_is
+from k8slab.experiments.scheduling.relaxed_pod import current_node_columns
 from k8slab.policies import policy
 from k8slab.state import ClusterState
 from tests.reference import naive_gpu as naive
@@ -317,11 +324,11 @@ TestHistory.settings = settings(max_examples=examples(25), stateful_step_count=2
 @given(st.lists(st.integers(0, 1000), min_size=1, max_size=8), WANTS)
 def test_choosing_takes_what_was_asked_and_never_more_than_is_free(free, want):
     column, capacity = np.array(free), np.full(len(free), 1000)
-    units = fullest(column, capacity, want)
+    units = allocate_best_fit(column, capacity, want)
     if units is not None:
         assert units.sum() == want
         assert (units <= column).all()
-    assert idlest(column, want).sum() == min(want, sum(free))
+    assert allocate_emptiest(column, want).sum() == min(want, sum(free))
 
 
 def test_a_node_of_more_devices_than_bits_has_none_to_tell_apart():
@@ -362,7 +369,7 @@ def test_what_would_let_a_pod_run_is_asked_of_the_devices_as_they_are():
     asked = {"pod": list("abc"), "cpu": [1] * 3, "memory": ["1Gi"] * 3, "gpu_milli": [600, 600, 500]}
     placement = k8slab.schedule(cluster, Workload.from_frame(asked), "fgd-best-fit")
     assert placement.node_rows.tolist() == [0, 0, -1]
-    there = as_it_is(placement.snapshot(), 2).bound()
+    there = current_node_columns(placement.snapshot(), 2).bound()
     assert there.devices.amounts.tolist() == [[600, 0], [0, 600]]
     assert "n) if it asked for 0.1 less gpu." in str(placement.explain("c").smallest_change())
 

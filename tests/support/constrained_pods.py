@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from k8slab import Cluster, Workload, policies
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions, Policy
 from tests.support.scenarios import HOSTNAME, REQUIRED, ZONE
 
@@ -36,7 +36,7 @@ def pod(name: str, on: str = "", cpu: str = "1", priority: int = 0, **spec: Any)
 
 def inputs_of(there: list[dict[str, Any]], *waiting: dict[str, Any]) -> tuple[NodeColumns, PodColumns]:
     cluster = Cluster.from_kubernetes({"kind": "List", "items": there})
-    return columns(cluster, Workload.from_kubernetes({"kind": "List", "items": list(waiting)}))
+    return build_columns(cluster, Workload.from_kubernetes({"kind": "List", "items": list(waiting)}))
 
 
 APP = {"matchLabels": {"app": "x"}}

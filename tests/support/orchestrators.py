@@ -108,7 +108,7 @@ def told(member):
 def mind(member):
     """Everything that a member keeps alike with the others, as it goes into a snapshot."""
     member.get_cluster_stats()
-    return plain(member._intents._image()["parts"])
+    return plain(member._intents._take_snapshot()["parts"])
 
 
 # What only who leads keeps count of, and what is looked up anew from time to time.

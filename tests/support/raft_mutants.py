@@ -12,7 +12,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.rng import RandomStream
 
 CORE = "k8slab.domain.raft"
 LAB = "k8slab.simulation.raft"
@@ -183,7 +183,7 @@ def runs(lab: ModuleType, family: str, seeds: range) -> Iterator[Any]:
 
 def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
     """Leaders that write a little and are cut off, in ever new groups; nobody writes on election (Raft figure 8)."""
-    dice = Dice(seed, "figure 8")
+    dice = RandomStream(seed, "figure 8")
     names, ms = ("n1", "n2", "n3", "n4", "n5"), faults.MS
     actions = []
     for turn in range(12):
@@ -201,7 +201,7 @@ def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
 
 def swap(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
     """Two of three are to make room for two others; the leader is cut off with these while it happens."""
-    dice = Dice(seed, "swap")
+    dice = RandomStream(seed, "swap")
     names, spares, ms = ("n1", "n2", "n3"), ("n8", "n9"), faults.MS
     change = sys.modules[f"{CORE}.membership"].Change
     leaving = [name for name in names if name != dice.pick(names)]

@@ -9,7 +9,14 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED, Course, Lived, Told
+from k8slab.kernels.runtime.fast_forward_columns import (
+    ADDED,
+    BOUND,
+    ENDED,
+    EventBuffer,
+    FastForwardInput,
+    FastForwardResult,
+)
 from k8slab.policies import Policy
 from k8slab.state import ClusterState
 
@@ -49,12 +56,12 @@ class MostFreePlayer(MostFree):
         super().__init__(policy, state, seed)
         self.played = 0
 
-    def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
-        if templates or course.rounds.every_ns or len(course.rounds.batches.times):
+    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
+        if templates or interval.scans.period_ns or len(interval.scans.batches.times):
             return None
-        life = _Life(self, course)
-        before_ns = course.before_ns
-        while (now_ns := life.due_ns()) < course.before_ns:
+        life = _Life(self, interval)
+        before_ns = interval.before_ns
+        while (now_ns := life.due_ns()) < interval.before_ns:
             if life.late_ns() <= now_ns or not life.step(now_ns):
                 before_ns = min(life.late_ns(), now_ns)
                 break
@@ -63,23 +70,23 @@ class MostFreePlayer(MostFree):
         self.played += life.bound
         told = [np.array(column, dtype=np.int64) for column in zip(*life.told, strict=True)] or [np.zeros(0, int)] * 4
         refused = np.array(life.refused, dtype=np.int64).reshape(-1, 2)
-        return Lived(
-            Told(told[0], told[1].astype(np.int8), told[2], told[3]), before_ns, np.array(life.line, dtype=np.int64),
+        return FastForwardResult(
+            EventBuffer(told[0], told[1].astype(np.int8), told[2], told[3]), before_ns, np.array(life.line, dtype=np.int64),
             life.sequence, life.tried, refused[:, 0], refused[:, 1],
         )  # fmt: skip
 
-    def settle(self) -> None:
+    def mark_synced(self) -> None:
         """It reads the state each time."""
 
 
 class _Life:
-    def __init__(self, player: MostFreePlayer, course: Course) -> None:
+    def __init__(self, player: MostFreePlayer, course: FastForwardInput) -> None:
         self._decide, self._requests = player._decide, player._state.pod_request
         self._course, self._free = course, player._free()
-        self._ends = list(zip(course.ends.at_ns.tolist(), course.ends.row.tolist(), course.ends.node.tolist(),
+        self._ends = list(zip(course.completions.at_ns.tolist(), course.completions.row.tolist(), course.completions.node.tolist(),
                               strict=True))  # fmt: skip
         self._come = list(enumerate(course.at_ns.tolist()))
-        self.line, self.sequence, self.tried, self.bound = course.line.tolist(), course.sequence, 0, 0
+        self.line, self.sequence, self.tried, self.bound = course.queue.tolist(), course.sequence, 0, 0
         self.told: list[tuple[int, int, int, int]] = []
         self.refused: list[tuple[int, int]] = []
 
@@ -89,7 +96,7 @@ class _Life:
     def late_ns(self) -> int:
         rules = self._course.rules
         since = min((int(self._course.pods.since_ns[k]) for k in self.line), default=None)
-        return NEVER if since is None else ((since + rules.late_ns) // rules.every_ns + 1) * rules.every_ns
+        return NEVER if since is None else ((since + rules.flush_after_ns) // rules.flush_period_ns + 1) * rules.flush_period_ns
 
     def step(self, now_ns: int) -> bool:
         """Live through an instant; False, and nothing done, if something else would follow."""
@@ -110,7 +117,7 @@ class _Life:
             down = self._course.rules.down
             if node < 0 and not pods.may_wait[k]:
                 return False
-            if node >= 0 and (not pods.may_go[k] or (node < len(down) and down[node])):
+            if node >= 0 and (not pods.may_bind[k] or (node < len(down) and down[node])):
                 return False
             if node < 0:
                 refused.append(k)
@@ -123,16 +130,16 @@ class _Life:
         self.sequence += len(come)
         self.line = refused if over else self.line + refused
         for k in refused:
-            pods.refusals[k], pods.since_ns[k], pods.sequence[k] = pods.refusals[k] + 1, now_ns, self.sequence
+            pods.failures[k], pods.since_ns[k], pods.sequence[k] = pods.failures[k] + 1, now_ns, self.sequence
             self.sequence += 1
-            self.refused += [(now_ns, k)] if pods.refusals[k] == 1 else []
+            self.refused += [(now_ns, k)] if pods.failures[k] == 1 else []
         self.told += told
         return True
 
     def _window(self, k: int, now_ns: int) -> int:
         pods, rules = self._course.pods, self._course.rules
-        if pods.refusals[k] == 0:
+        if pods.failures[k] == 0:
             return -1
-        ends_ns = int(pods.since_ns[k]) + int(rules.spans_ns[min(pods.refusals[k], len(rules.spans_ns) - 1)])
+        ends_ns = int(pods.since_ns[k]) + int(rules.backoff_ns[min(pods.failures[k], len(rules.backoff_ns) - 1)])
         over = ends_ns // rules.window_ns < now_ns // rules.window_ns
         return -1 if over or not rules.backs_off else ends_ns // rules.window_ns

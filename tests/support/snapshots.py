@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 Json = dict[str, Any]
 
 
-def kept(snapshot: Snapshot, *, ports: bool = True) -> Json:
+def kept(snapshot: SchedulingSnapshot, *, ports: bool = True) -> Json:
     """All that a snapshot keeps up to date, by names that another of the same cluster has as well."""
     names = snapshot.nodes.schema.names
     amounts = {"requested": snapshot.nodes.requested, "nonzero": snapshot.nonzero}
     return {
         **{key: dict(zip(names, held.tolist(), strict=True)) for key, held in amounts.items()},
         "counters": {identity: counter.amounts.tolist() for identity, counter in snapshot._counters.items()},
-        "promised": {node: list(rows) for node, rows in snapshot._promised.items() if rows},
+        "promised": {node: list(rows) for node, rows in snapshot._nominees_by_node.items() if rows},
         "ports": {port: snapshot.ports[row].tolist() for port, row in snapshot._port_rows.items()} if ports else {},
         "guests": [
-            [guest.name.removesuffix("-bound") for guest in snapshot.guests(row)] for row in range(len(snapshot.nodes))
+            [guest.name.removesuffix("-bound") for guest in snapshot.residents(row)] for row in range(len(snapshot.nodes))
         ],
     }

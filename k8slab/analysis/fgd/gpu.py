@@ -21,7 +21,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins import GpuDevices
 
 if TYPE_CHECKING:
-    from k8slab.analysis.scheduling.replay import Retrace
+    from k8slab.analysis.scheduling.replay import PlacementReplay
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.policies.devices import DeviceTable
 
@@ -56,22 +56,22 @@ def gpu_curves(placement: Placement) -> pd.DataFrame:
     InputError
         If the cluster has no GPUs.
     """
-    retrace = _retrace(placement)
-    table: DeviceTable = retrace.snapshot.devices
+    replay = _replay(placement)
+    table: DeviceTable = replay.snapshot.devices
     total = float(table.typical.total)
     capacity = int(table.nodes.devices.sum()) * 1000
     rows = []
     for number in range(len(placement)):
-        retrace.after(number)
+        replay.after(number)
         rows.append((int(table.scratch.before.sum()) / total, int(table.nodes.idle.sum())))
-    lost, left = np.array(rows, dtype=np.float64).reshape(-1, 2).T
+    fragmented, idle = np.array(rows, dtype=np.float64).reshape(-1, 2).T
     return pd.DataFrame(
         {
             "pod": list(placement.workload.names.take(placement.arrival)),
-            "arrived_percent": 100.0 * np.cumsum(table.asked_milli[placement.arrival]) / capacity,
-            "allocated_percent": 100.0 * (capacity - left) / capacity,
-            "fragmented_percent": 100.0 * lost / capacity,
-            "fragmented_of_idle_percent": 100.0 * np.divide(lost, left, out=np.zeros_like(lost), where=left > 0),
+            "arrived_percent": 100.0 * np.cumsum(table.requested_milli[placement.arrival]) / capacity,
+            "allocated_percent": 100.0 * (capacity - idle) / capacity,
+            "fragmented_percent": 100.0 * fragmented / capacity,
+            "fragmented_of_idle_percent": 100.0 * np.divide(fragmented, idle, out=np.zeros_like(fragmented), where=idle > 0),
         }
     )
 
@@ -96,12 +96,12 @@ def gpu_classes(placement: Placement) -> pd.DataFrame:
     """
     from k8slab.kernels.scheduling import gpu as kernels
 
-    table: DeviceTable = _retrace(placement).before(len(placement)).devices
-    sums, one = np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
+    table: DeviceTable = _replay(placement).before(len(placement)).devices
+    sums, node_sums = np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
     nodes = table.nodes
     for i in range(len(nodes.cpu)):
-        kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], table.typical, one)
-        sums += one
+        kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], table.typical, node_sums)
+        sums += node_sums
     return pd.DataFrame(
         {
             "class": list(kernels.CLASSES),
@@ -130,7 +130,7 @@ def gpu_failures(placement: Placement) -> pd.DataFrame:
     InputError
         If the cluster has no GPUs.
     """
-    table: DeviceTable = _retrace(placement).snapshot.devices
+    table: DeviceTable = _replay(placement).snapshot.devices
     shapes, counts = np.unique(table.incoming_shapes[placement.first_rows < 0], return_counts=True)
     order = np.argsort(-counts, kind="stable")
     rows = [(*table.shape_names[int(shapes[row])], int(counts[row])) for row in order]
@@ -143,7 +143,7 @@ _CURVES: Final = {
     "fragmented_percent": ("Fragmented GPUs as pods arrive", "fragmented GPUs (% of capacity)"),
     "fragmented_of_idle_percent": ("Fragmented share of idle GPUs", "fragmented GPUs (% of idle GPUs)"),
 }
-_SHOWN: Final = 12
+_MAX_SHAPES: Final = 12
 
 
 def gpu_curve(placements: Mapping[str, Placement], column: str = "fragmented_percent", ax: Axes | None = None) -> Axes:
@@ -228,7 +228,7 @@ def failure_bars(placement: Placement, ax: Axes | None = None) -> Axes:
         The axes of the plot.
     """
     frame = gpu_failures(placement)
-    shown = frame.head(_SHOWN)
+    shown = frame.head(_MAX_SHAPES)
     ax = style.new_axes(ax, 8.0, 1.6 + 0.32 * max(len(shown), 1))
     names = [_shape_text(*row[:4]) for row in shown.itertuples(index=False, name=None)]
     ax.barh(np.arange(len(shown)), shown["pods"], height=0.66, color=style.color(0))
@@ -247,17 +247,17 @@ def failure_bars(placement: Placement, ax: Axes | None = None) -> Axes:
 
 
 def _shape_text(cpu: int, milli: int, gpus: int, models: str) -> str:
-    several = f"{gpus} GPU{'s' if gpus > 1 else ''}"
-    asked = "no GPU" if not gpus else f"{milli / 1000:g} GPU" if milli < 1000 else several
-    return f"{cpu / 1000:g} cores, {asked}{f' ({models})' if models else ''}"
+    whole_gpus = f"{gpus} GPU{'s' if gpus > 1 else ''}"
+    gpu_text = "no GPU" if not gpus else f"{milli / 1000:g} GPU" if milli < 1000 else whole_gpus
+    return f"{cpu / 1000:g} cores, {gpu_text}{f' ({models})' if models else ''}"
 
 
-def _retrace(placement: Placement) -> Retrace:
+def _replay(placement: Placement) -> PlacementReplay:
     """Return a replay of the placement from its initial state, tracking GPU devices under any policy."""
-    from k8slab.analysis.scheduling.replay import Retrace
+    from k8slab.analysis.scheduling.replay import PlacementReplay
 
-    own = next((item for item in placement.policy.filters if isinstance(item, GpuDevices)), GpuDevices())
-    snapshot = placement.snapshot(0, replace(placement.policy, filters=(own,), scores=()))
+    plugin = next((item for item in placement.policy.filters if isinstance(item, GpuDevices)), GpuDevices())
+    snapshot = placement.snapshot(0, replace(placement.policy, filters=(plugin,), scores=()))
     if snapshot.devices is None or not snapshot.devices.nodes.devices.any():
         raise InputError("the cluster has no GPUs: no node has any of the resource 'gpu' or 'nvidia.com/gpu'")
-    return Retrace(placement, snapshot)
+    return PlacementReplay(placement, snapshot)

@@ -14,7 +14,7 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.page import Draw, picture, template
+from k8slab.analysis.page import Draw, embed_plot, template
 
 if TYPE_CHECKING:
     from k8slab.experiments.fgd.reproduction import Reproduction
@@ -54,26 +54,26 @@ class Figure:
 
 def figures(results: pd.DataFrame, curves: pd.DataFrame, failures: pd.DataFrame) -> list[Figure]:
     """Return the paper's figures that these runs cover, in order. The arguments are frames of `Reproduction`."""
-    found = []
+    selected = []
     default = curves[curves["trace"] == "default"]
     if len(default):
         failed = failures[failures["trace"] == "default"]
         runs = results[results["trace"] == "default"]
-        found += [
+        selected += [
             Figure("fig7a", "Figure 7(a)", functools.partial(fragmentation, default, "frag_amount")),
             Figure("fig7b", "Figure 7(b)", functools.partial(fragmentation, default, "frag_ratio")),
             Figure("fig9a", "Figure 9(a)", functools.partial(unallocated, default)),
             Figure("fig9c", "Figure 9(c)", functools.partial(failed_pods, failed, runs), 3.6),
         ]
-    for name, (prefix, which, what, divisor) in _BARS.items():
-        shares = {trace: _share(trace, prefix, divisor) for trace in results["trace"].unique() if _is(trace, prefix)}
+    for name, (prefix, pod_type, x_label, divisor) in _BARS.items():
+        shares = {trace: _share(trace, prefix, divisor) for trace in results["trace"].unique() if _has_prefix(trace, prefix)}
         if shares:
             rows = results[results["trace"].isin(shares)].assign(share=lambda at: at["trace"].map(shares))  # noqa: B023
-            found.append(Figure(name, f"Figure {name[3:]}", functools.partial(unallocated_by, rows, which, what)))
-    return found
+            selected.append(Figure(name, f"Figure {name[3:]}", functools.partial(unallocated_by, rows, pod_type, x_label)))
+    return selected
 
 
-def _is(trace: str, prefix: str) -> bool:
+def _has_prefix(trace: str, prefix: str) -> bool:
     return trace.startswith(prefix) and trace.removeprefix(prefix).isdecimal()
 
 
@@ -86,7 +86,7 @@ def fragmentation(curves: pd.DataFrame, column: str, ax: Axes | None = None) -> 
     ax = style.new_axes(ax, 8.0, 4.4)
     ratio = column == "frag_ratio"
     # All ratios end near 100 %, so the legend is sorted at a lower load.
-    _lines(ax, curves, curves[column], 80 if ratio else _LAST_LOAD)
+    _draw_lines(ax, curves, curves[column], 80 if ratio else _LAST_LOAD)
     if ratio:
         ax.set_ylim(-2, 102)
     title = "Fragmented share of idle GPUs" if ratio else "Fragmented GPUs as pods arrive"
@@ -110,7 +110,7 @@ def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
         The axes of the plot.
     """
     ax = style.new_axes(ax, 8.0, 4.4)
-    lines = _lines(ax, curves, 100.0 - curves["allocation"])
+    lines = _draw_lines(ax, curves, 100.0 - curves["allocation"])
     load = np.arange(_LAST_LOAD + 1)
     lines += ax.plot(load, np.maximum(100 - load, 0), color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)),
                      label="ideal")
@@ -119,17 +119,17 @@ def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
     return style.finish(ax, "Unallocated GPUs as pods arrive", _ARRIVED, _UNALLOCATED, note=_note(curves))
 
 
-def _lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: int = _LAST_LOAD) -> list[Any]:
+def _draw_lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: int = _LAST_LOAD) -> list[Any]:
     """Draw each policy's median and interquartile range. Return the lines, highest first at load `ranked_at`."""
     ends = []
-    for policy in _present(curves):
-        own = (curves["policy"] == policy) & (curves["load"] <= _LAST_LOAD)
-        low, middle, high = (values[own].groupby(curves["load"][own]).quantile(part) for part in (0.25, 0.5, 0.75))
+    for policy in _policies_in(curves):
+        selected = (curves["policy"] == policy) & (curves["load"] <= _LAST_LOAD)
+        low, median, high = (values[selected].groupby(curves["load"][selected]).quantile(part) for part in (0.25, 0.5, 0.75))
         position = _ORDER.index(policy)
-        ax.fill_between(middle.index, low, high, color=style.color(position), alpha=0.15, lw=0)
-        (line,) = ax.plot(middle.index, middle, linewidth=1.7, label=_NAMES[policy], **style.line(position),
-                          **style.marks(position, len(middle)))
-        ends.append((float(middle[ranked_at]), line))
+        ax.fill_between(median.index, low, high, color=style.color(position), alpha=0.15, lw=0)
+        (line,) = ax.plot(median.index, median, linewidth=1.7, label=_NAMES[policy], **style.line(position),
+                          **style.marks(position, len(median)))
+        ends.append((float(median[ranked_at]), line))
     handles = [line for _, line in sorted(ends, key=lambda end: -end[0])]
     style.legend(ax, "policy", handles)
     ax.margins(x=0.01)
@@ -138,7 +138,7 @@ def _lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: in
 
 def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = None) -> Axes:
     """Plot Figure 9(c): the mean number of unschedulable pods by GPU request, with one bar per policy."""
-    policies = _present(runs)
+    policies = _policies_in(runs)
     ax = style.new_axes(ax, 8.0, 1.4 + 0.4 * len(policies))
     kinds = failures.assign(kind=[_kind(milli, gpus) for milli, gpus in zip(failures["gpu_milli"], failures["gpus"],
                                                                              strict=True)])
@@ -181,11 +181,11 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     """
     ax = style.new_axes(ax, 8.0, 4.4)
     shares = sorted(results["share"].unique())
-    policies = _present(results)
+    policies = _policies_in(results)
     width = 0.8 / len(policies)
-    left = 100.0 - results["alloc_100"]
+    unallocated_percent = 100.0 - results["alloc_100"]
     for slot, policy in enumerate(policies):
-        by_share = left[results["policy"] == policy].groupby(results["share"])
+        by_share = unallocated_percent[results["policy"] == policy].groupby(results["share"])
         mean, deviation = by_share.mean().reindex(shares), by_share.std(ddof=1).reindex(shares)
         x = np.arange(len(shares)) + (slot - (len(policies) - 1) / 2) * width
         ax.bar(x, mean, width * 0.92, color=style.color(_ORDER.index(policy)), label=_NAMES[policy])
@@ -197,9 +197,9 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     return style.finish(ax, title, style.sentence(what), _UNALLOCATED, note=note, grid="y")
 
 
-def _present(frame: pd.DataFrame) -> list[str]:
-    found = set(frame["policy"])
-    return [policy for policy in _ORDER if policy in found]
+def _policies_in(frame: pd.DataFrame) -> list[str]:
+    present = set(frame["policy"])
+    return [policy for policy in _ORDER if policy in present]
 
 
 def _seeds(frame: pd.DataFrame) -> str:
@@ -219,14 +219,14 @@ def render(result: Reproduction) -> str:
     results = result.results
     drawn = figures(results, result.curves, result.failures)
     manifest = result.manifest()
-    policies = _present(results)
+    policies = _policies_in(results)
     return template("reproduction.html").render(
         title=f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
         answer=result.answer(),
         facts=_facts(result),
         policies=[_NAMES[policy] for policy in policies],
         rows=[_row(results, trace, policies) for trace in results["trace"].unique()],
-        figures=[picture(figure.draw, figure.height, figure.title, figure.title) for figure in drawn],
+        figures=[embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn],
         differences=_differences(result.differences),
         verdict=result.verdict(),
         manifest=manifest,
@@ -242,19 +242,19 @@ def _facts(result: Reproduction) -> list[tuple[str, str]]:
 
 
 def _row(results: pd.DataFrame, trace: str, policies: Sequence[str]) -> dict[str, Any]:
-    at = results[results["trace"] == trace]
-    left = {policy: 100.0 - at.loc[at["policy"] == policy, "alloc_100"] for policy in policies}
-    means = {policy: float(values.mean()) for policy, values in left.items()}
+    runs = results[results["trace"] == trace]
+    unallocated_percent = {policy: 100.0 - runs.loc[runs["policy"] == policy, "alloc_100"] for policy in policies}
+    means = {policy: float(values.mean()) for policy, values in unallocated_percent.items()}
     best = min(means.values())
     cells = [
-        {"mean": _two(means[policy]), "range": f"± {values.std(ddof=1):.2f}" if len(values) > 1 else "",
+        {"mean": _two_decimals(means[policy]), "range": f"± {values.std(ddof=1):.2f}" if len(values) > 1 else "",
          "best": means[policy] == best}
-        for policy, values in left.items()
+        for policy, values in unallocated_percent.items()
     ]
     return {"trace": trace, "cells": cells}
 
 
-def _two(value: float) -> str:
+def _two_decimals(value: float) -> str:
     return "" if np.isnan(value) else f"{value:.2f}"
 
 

@@ -44,7 +44,7 @@ def describe(kind: str) -> pd.DataFrame:
     UnknownName
         If `kind` is not a key of `FRAMES`.
     """
-    rows = [(column.name, column.dtype, column.unit, column.meaning) for column in _columns_of(kind)]
+    rows = [(column.name, column.dtype, column.unit, column.meaning) for column in _frame_columns(kind)]
     return pd.DataFrame(rows, columns=["column", "dtype", "unit", "meaning"])
 
 
@@ -67,7 +67,7 @@ def check_frame(kind: str, frame: pd.DataFrame) -> None:
     UnknownName
         If `kind` is not a key of `FRAMES`.
     """
-    columns = _columns_of(kind)
+    columns = _frame_columns(kind)
     names = list(frame.columns)
     assert len(set(names)) == len(names), f"{kind}: duplicate column in {names}"
     fixed = [column.name for column in columns if column.required]
@@ -76,16 +76,16 @@ def check_frame(kind: str, frame: pd.DataFrame) -> None:
     for name in names:
         column = next((column for column in columns if column.matches(name)), None)
         assert column is not None, f"{kind}: column {name!r} is not in the dictionary"
-        assert _dtype_is(frame[name], column.dtype), f"{kind}: {name} is {frame[name].dtype}, not {column.dtype}"
+        assert _has_dtype(frame[name], column.dtype), f"{kind}: {name} is {frame[name].dtype}, not {column.dtype}"
 
 
-def _columns_of(kind: str) -> tuple[Column, ...]:
+def _frame_columns(kind: str) -> tuple[Column, ...]:
     if kind not in FRAMES:
         raise UnknownName("frame", kind, FRAMES)
     return FRAMES[kind]
 
 
-def _dtype_is(column: pd.Series, dtype: str) -> bool:
+def _has_dtype(column: pd.Series, dtype: str) -> bool:
     if dtype != "string":
         return dtype in ("any", str(column.dtype))
     # Check the values, because the dtype of text depends on the pandas version (object, str or categorical), and pandas

@@ -13,7 +13,7 @@ _FAILED_SHAPES: Final = (
     Column("models", "string", "", "allowed GPU models, joined by |; empty if any model is allowed"),
     Column("pods", "int64", "count", "unschedulable pods of this shape"),
 )
-_REPRODUCED: Final = (Column("trace", "string", "", "name of the pod trace"), POLICY, SEED)
+_RUN_KEY: Final = (Column("trace", "string", "", "name of the pod trace"), POLICY, SEED)
 
 REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
     # k8slab.analysis.fgd.gpu.gpu_curves: one row per pod, in arrival order.
@@ -36,7 +36,7 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
     "gpu.failures": _FAILED_SHAPES,
     # Reproduction.results: one row per run, with the columns of the published by_seed.csv.
     "reproduction.results": (
-        *_REPRODUCED,
+        *_RUN_KEY,
         *(Column(f"alloc_{load}", "float64", "% of GPUs", f"allocated GPUs at load {load} %; "
                  "missing if no pod arrived near this load") for load in (100, 130)),
         *(Column(f"frag_amount_{load}", "float64", "% of GPUs", f"fragmented at load {load} %")
@@ -49,7 +49,7 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
     ),
     # Reproduction.curves: one row per run and load.
     "reproduction.curves": (
-        *_REPRODUCED,
+        *_RUN_KEY,
         Column("load", "int64", "% of GPUs", "cumulative GPU demand, rounded to a whole percent"),
         Column("allocation", "float64", "% of GPUs", "allocated GPUs; missing if no pod arrived near this load"),
         Column("frag_amount", "float64", "% of GPUs", "fragmented GPUs: the expected capacity that a typical pod "
@@ -58,7 +58,7 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
     ),
     # Reproduction.failures: one row per run and shape of unschedulable pods, most frequent first.
     "reproduction.failures": (
-        *_REPRODUCED,
+        *_RUN_KEY,
         *_FAILED_SHAPES,
     ),
     # Reproduction.differences: one row per policy and curve; empty without published values.

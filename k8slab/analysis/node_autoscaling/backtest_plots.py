@@ -21,15 +21,15 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
 
     `x` and `y` are backtest metrics for which lower is better. Raises UnknownName for an unknown metric.
     """
-    none_beats = result.pareto(x, y)
+    front = result.pareto(x, y)
     ax = style.new_axes(ax, 7.6, 4.6)
     means = result.frame.groupby("autoscaler", sort=False)[[x, y]].mean()
     for position, name in enumerate(result.names):
-        mine = result.frame[result.frame["autoscaler"] == name]
+        runs = result.frame[result.frame["autoscaler"] == name]
         color = style.color(position)
-        ax.scatter(mine[x], mine[y], s=14, color=color, alpha=0.45, linewidths=0)
+        ax.scatter(runs[x], runs[y], s=14, color=color, alpha=0.45, linewidths=0)
         ax.scatter(means.loc[name, x], means.loc[name, y], s=80, color=color, label=name, zorder=3)
-    best = means.loc[none_beats].sort_values(x)
+    best = means.loc[front].sort_values(x)
     front_label = "Pareto front" if len(best) > 1 else None
     ax.plot(best[x], best[y], color=style.FAINT, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1, label=front_label)
     style.legend(ax)

@@ -32,7 +32,7 @@ def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
         for name in ("launched", "joined", "ended")
     )
     ended = np.minimum(end, history.until_ns)
-    prices = np.array([one.price_per_hour for one in groups] or [0.0])
+    prices = np.array([node_group.price_per_hour for node_group in groups] or [0.0])
     price = prices[group] if len(group) else np.zeros(0)
     return pd.DataFrame(
         {
@@ -56,32 +56,32 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     parts = []
     for number, group in enumerate(cloud.groups if cloud is not None else ()):
-        mine = [lease for lease in cloud.leases if lease.group == number]
-        launched = np.array([lease.launched_ns for lease in mine], dtype=np.int64)
-        joined = np.array([lease.joined_ns for lease in mine], dtype=np.int64)
-        ended = np.array([lease.ended_ns for lease in mine], dtype=np.int64)
-        asked, there = _mean_count(launched, ended, edges), _mean_count(joined, ended, edges)
+        leases = [lease for lease in cloud.leases if lease.group == number]
+        launched = np.array([lease.launched_ns for lease in leases], dtype=np.int64)
+        joined = np.array([lease.joined_ns for lease in leases], dtype=np.int64)
+        ended = np.array([lease.ended_ns for lease in leases], dtype=np.int64)
+        launched_count, joined_count = _mean_count(launched, ended, edges), _mean_count(joined, ended, edges)
         parts.append(
             pd.DataFrame(
                 {
                     "start_ns": edges[:-1],
                     "end_ns": edges[1:],
                     "group": texts([group.name] * bins),
-                    "nodes": there,
-                    "upcoming": asked - there,
+                    "nodes": joined_count,
+                    "upcoming": launched_count - joined_count,
                     "min_size": np.full(bins, group.min_size),
                     "max_size": np.full(bins, group.max_size),
-                    "cost_per_hour": asked * group.price_per_hour,
+                    "cost_per_hour": launched_count * group.price_per_hour,
                 }
             )
         )
     if parts:
         return pd.concat(parts, ignore_index=True)
-    none = np.zeros(0, dtype=np.int64)
-    whole = dict.fromkeys(("start_ns", "end_ns"), none)
+    empty = np.zeros(0, dtype=np.int64)
+    times = dict.fromkeys(("start_ns", "end_ns"), empty)
     floats = dict.fromkeys(("nodes", "upcoming"), np.zeros(0))
-    sizes = dict.fromkeys(("min_size", "max_size"), none)
-    return pd.DataFrame({**whole, "group": texts([]), **floats, **sizes, "cost_per_hour": np.zeros(0)})
+    sizes = dict.fromkeys(("min_size", "max_size"), empty)
+    return pd.DataFrame({**times, "group": texts([]), **floats, **sizes, "cost_per_hour": np.zeros(0)})
 
 
 def node_metrics(world: World, until_ns: int) -> dict[str, tuple[float, str]]:
@@ -91,28 +91,28 @@ def node_metrics(world: World, until_ns: int) -> dict[str, tuple[float, str]]:
         return {}
     hours = [(min(lease.ended_ns, until_ns) - lease.launched_ns) / _HOUR_NS for lease in cloud.leases]
     prices = [cloud.groups[lease.group].price_per_hour for lease in cloud.leases]
-    told = world.sink.columns("node_scaling")
-    actions = told["action"].tolist()
-    added = int(told["nodes"][told["action"] == "scale-up"].sum()) if actions else 0
+    events = world.sink.columns("node_scaling")
+    actions = events["action"].tolist()
+    added = int(events["nodes"][events["action"] == "scale-up"].sum()) if actions else 0
     return {
         "node_hours": (float(sum(hours)), "node h"),
         "cost": (float(sum(hour * price for hour, price in zip(hours, prices, strict=True))), "money"),
         "nodes_launched": (added, "count"),
         "nodes_removed": (actions.count("removed"), "count"),
-        "launches_failed": (int(told["nodes"][told["action"] == "scale-up-failed"].sum()) if actions else 0, "count"),
+        "launches_failed": (int(events["nodes"][events["action"] == "scale-up-failed"].sum()) if actions else 0, "count"),
     }
 
 
 def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean number of open intervals [start, end) in each bin."""
     lengths = np.diff(edges).astype(np.float64)
-    return (_lived(start, edges) - _lived(np.maximum(end, start), edges)) / np.where(lengths > 0, lengths, 1.0)
+    return (_time_after(start, edges) - _time_after(np.maximum(end, start), edges)) / np.where(lengths > 0, lengths, 1.0)
 
 
-def _lived(since: Ints, edges: Ints) -> npt.NDArray[np.float64]:
+def _time_after(start_ns: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the time in each bin after each start time, summed over the start times."""
-    order = np.sort(since)
+    sorted_ns = np.sort(start_ns)
     # The integral up to t is the sum of t - start over all start times before t.
-    count = np.searchsorted(order, edges)
-    sums = np.concatenate([[0.0], np.cumsum(order.astype(np.float64))])[count]
+    count = np.searchsorted(sorted_ns, edges)
+    sums = np.concatenate([[0.0], np.cumsum(sorted_ns.astype(np.float64))])[count]
     return np.asarray(np.diff(count * edges.astype(np.float64) - sums))

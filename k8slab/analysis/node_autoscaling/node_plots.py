@@ -10,14 +10,14 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import note_of, time_of
+from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
 # The maximum number of node groups that get their own color.
-_APART: Final = 7
+_MAX_COLORS: Final = 7
 
 
 def node_groups(run: Run, ax: Axes | None = None) -> Axes:
@@ -30,35 +30,35 @@ def node_groups(run: Run, ax: Axes | None = None) -> Axes:
         raise InputError("the run has no node groups. Add a ClusterAutoscaler or Karpenter to its autoscalers")
     ax = style.new_axes(ax, 9.0, 4.2)
     first = frame[frame["group"] == frame["group"].iloc[0]]
-    edges, scale = time_of(first["start_ns"].to_numpy(), first["end_ns"].to_numpy())
+    edges, scale = scale_time_axis(first["start_ns"].to_numpy(), first["end_ns"].to_numpy())
     below = np.zeros(len(first))
-    for position, (name, there, coming) in enumerate(_stacked(frame, len(first))):
-        color = style.color(position) if position < _APART else style.FAINT
-        ax.stairs(below + there, edges, baseline=below, fill=True, color=color, label=name, linewidth=0)
-        below = below + there
-        if coming.any():
-            ax.stairs(below + coming, edges, baseline=below, fill=True, color=color, alpha=0.35, linewidth=0)
-            below = below + coming
+    for position, (name, joined, provisioning) in enumerate(_group_series(frame, len(first))):
+        color = style.color(position) if position < _MAX_COLORS else style.FAINT
+        ax.stairs(below + joined, edges, baseline=below, fill=True, color=color, label=name, linewidth=0)
+        below = below + joined
+        if provisioning.any():
+            ax.stairs(below + provisioning, edges, baseline=below, fill=True, color=color, alpha=0.35, linewidth=0)
+            below = below + provisioning
     style.legend(ax, "node group")
     ax.margins(x=0.0)
     ax.set_ylim(0, max(1.0, below.max() * 1.08))
     style.whole_ticks(ax.yaxis)
-    note = f"{note_of(run)} Lighter areas are provisioning nodes."
+    note = f"{run_caption(run)} Lighter areas are provisioning nodes."
     return style.finish(ax, "Node group sizes", f"Simulated time ({scale})", "Nodes", note=note)
 
 
-def _stacked(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray[Any], npt.NDArray[Any]]]:
+def _group_series(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray[Any], npt.NDArray[Any]]]:
     """Return (name, joined nodes, provisioning nodes) per nonempty group, with the merged small groups last."""
     names = list(dict.fromkeys(frame["group"]))
-    there, coming = (frame[column].to_numpy().reshape(len(names), bins) for column in ("nodes", "upcoming"))
-    size = (there + coming).sum(axis=1)
+    joined, provisioning = (frame[column].to_numpy().reshape(len(names), bins) for column in ("nodes", "upcoming"))
+    size = (joined + provisioning).sum(axis=1)
     used = [k for k in range(len(names)) if size[k] > 0] or [0]
-    kept = used if len(used) <= _APART else sorted(sorted(used, key=lambda k: -size[k])[:_APART])
-    found = [(names[k], there[k], coming[k]) for k in kept]
+    kept = used if len(used) <= _MAX_COLORS else sorted(sorted(used, key=lambda k: -size[k])[:_MAX_COLORS])
+    series = [(names[k], joined[k], provisioning[k]) for k in kept]
     rest = [k for k in used if k not in kept]
     if rest:
-        found.append((f"other groups ({len(rest)})", there[rest].sum(axis=0), coming[rest].sum(axis=0)))
-    return found
+        series.append((f"other groups ({len(rest)})", joined[rest].sum(axis=0), provisioning[rest].sum(axis=0)))
+    return series
 
 
 def cost(run: Run, ax: Axes | None = None) -> Axes:
@@ -68,10 +68,10 @@ def cost(run: Run, ax: Axes | None = None) -> Axes:
         raise InputError("the run has no node groups. Add a ClusterAutoscaler or Karpenter to its autoscalers")
     ax = style.new_axes(ax, 9.0, 3.6)
     total = frame.groupby(["start_ns", "end_ns"], sort=True)["cost_per_hour"].sum().reset_index()
-    edges, scale = time_of(total["start_ns"].to_numpy(), total["end_ns"].to_numpy())
+    edges, scale = scale_time_axis(total["start_ns"].to_numpy(), total["end_ns"].to_numpy())
     ax.stairs(total["cost_per_hour"].to_numpy(), edges, baseline=0, fill=True, color=style.ACCENT, linewidth=0)
     ax.margins(x=0.0)
     ax.set_ylim(0)
-    whole = run.metrics["cost"][0]
-    note = f"{note_of(run)} Total cost: {whole:,.2f}."
+    total_cost = run.metrics["cost"][0]
+    note = f"{run_caption(run)} Total cost: {total_cost:,.2f}."
     return style.finish(ax, "Node cost", f"Simulated time ({scale})", "Cost (currency units per hour)", note=note)

@@ -18,14 +18,14 @@ from k8slab.files.output import write_text
 if TYPE_CHECKING:
     from k8slab.simulation.raft.run import LabRun
 
-Place = tuple[float, float]
+Point = tuple[float, float]
 _MS: Final = 1e6
-_SIZE, _RING, _DISC = 460, 165, 34
-_MOST_MESSAGES: Final = 5000
-_ROLES: Final = {
+_SIZE, _RING_RADIUS, _MEMBER_RADIUS = 460, 165, 34
+_MAX_MESSAGES: Final = 5000
+_ROLE_COLORS: Final = {
     "follower": "#cfe3f2", "pre_candidate": "#f7d9a8", "candidate": "#E69F00", "leader": "#0072B2", "down": "#ffffff",
 }  # fmt: skip
-_KINDS: Final = {"vote": "#D55E00", "pre_vote": "#E69F00", "append": "#009E73", "heartbeat": "#9a9a9a"}
+_MESSAGE_COLORS: Final = {"vote": "#D55E00", "pre_vote": "#E69F00", "append": "#009E73", "heartbeat": "#9a9a9a"}
 
 
 @dataclass(frozen=True)
@@ -96,80 +96,80 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
             f"from_ms={from_ms:g}, until_ms={until_ns / _MS:g}, seconds={seconds:g}: "
             "expected 0 <= from_ms < until_ms and seconds > 0"
         )
-    film = _Film(from_ns, until_ns, seconds)
+    playback = _Playback(from_ns, until_ns, seconds)
     names = [name for name in run.members if any(change.member == name for change in run.record.roles)]
-    angles = [2 * pi * place / len(names) - pi / 2 for place in range(len(names))]
-    centre = _SIZE / 2
-    places = {
-        name: (centre + _RING * cos(a), centre + _RING * sin(a)) for name, a in zip(names, angles, strict=True)
+    angles = [2 * pi * index / len(names) - pi / 2 for index in range(len(names))]
+    center = _SIZE / 2
+    positions = {
+        name: (center + _RING_RADIUS * cos(a), center + _RING_RADIUS * sin(a)) for name, a in zip(names, angles, strict=True)
     }
     sent = [
         m
         for m in run.record.messages
-        if from_ns <= m.sent_ns < until_ns and m.source in places and m.target in places and m.source != m.target
+        if from_ns <= m.sent_ns < until_ns and m.source in positions and m.target in positions and m.source != m.target
     ]
-    if len(sent) > _MOST_MESSAGES:
-        raise InputError(f"{len(sent):,} messages exceed the limit of {_MOST_MESSAGES:,}: select a shorter interval")
-    parts = [_disc(film, run, name, *places[name]) for name in names]
-    ways = sorted(m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0)
-    usual = ways[len(ways) // 2] if ways else round(_MS)
+    if len(sent) > _MAX_MESSAGES:
+        raise InputError(f"{len(sent):,} messages exceed the limit of {_MAX_MESSAGES:,}: select a shorter interval")
+    parts = [_member_svg(playback, run, name, *positions[name]) for name in names]
+    delays_ns = sorted(m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0)
+    median_delay_ns = delays_ns[len(delays_ns) // 2] if delays_ns else round(_MS)
     for m in sent:
-        arrives = m.arrived_ns if m.arrived_ns >= 0 else m.sent_ns + usual // 2
+        arrival_ns = m.arrived_ns if m.arrived_ns >= 0 else m.sent_ns + median_delay_ns // 2
         reach = 1.0 if m.arrived_ns >= 0 else 0.5
-        parts.append(_dot(film, m.kind, places[m.source], places[m.target], m.sent_ns, arrives, reach))
-    parts.append(_clock(film))
+        parts.append(_message_svg(playback, m.kind, positions[m.source], positions[m.target], m.sent_ns, arrival_ns, reach))
+    parts.append(_progress_svg(playback))
     title = f"{from_ns / _MS:,.0f} to {until_ns / _MS:,.0f} ms of simulated time in {seconds:g} s"
     return Animation(
         f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {_SIZE} {_SIZE + 40}' width='{_SIZE}' role='img' "
-        f"font-family='sans-serif'><title>{escape(title)}</title>{''.join(parts)}{_legend()}</svg>"
+        f"font-family='sans-serif'><title>{escape(title)}</title>{''.join(parts)}{_legend_svg()}</svg>"
     )
 
 
 @dataclass(frozen=True)
-class _Film:
+class _Playback:
     """Maps simulated time to a fraction of the playback time."""
 
     from_ns: int
     until_ns: int
     seconds: float
 
-    def share(self, at_ns: int) -> str:
+    def key_time(self, at_ns: int) -> str:
         share = (at_ns - self.from_ns) / (self.until_ns - self.from_ns)
         return f"{min(max(share, 0.0), 1.0):.5f}"
 
-    def move(self, attribute: str, values: Sequence[str], times: Sequence[str], mode: str = "linear") -> str:
+    def animate_tag(self, attribute: str, values: Sequence[str], times: Sequence[str], mode: str = "linear") -> str:
         return (
             f"<animate attributeName='{attribute}' dur='{self.seconds:g}s' repeatCount='indefinite' calcMode='{mode}' "
             f"values='{';'.join(values)}' keyTimes='{';'.join(times)}'/>"
         )
 
 
-def _disc(film: _Film, run: LabRun, name: str, x: float, y: float) -> str:
-    changes = [change for change in run.record.roles if change.member == name and change.at_ns < film.until_ns]
-    before = [change for change in changes if change.at_ns <= film.from_ns]
-    shown = [*before[-1:], *(change for change in changes if change.at_ns > film.from_ns)]
-    times = ["0", *(film.share(change.at_ns) for change in shown[1:])]
-    fills = [_ROLES[change.role] for change in shown]
+def _member_svg(playback: _Playback, run: LabRun, name: str, x: float, y: float) -> str:
+    changes = [change for change in run.record.roles if change.member == name and change.at_ns < playback.until_ns]
+    before = [change for change in changes if change.at_ns <= playback.from_ns]
+    shown = [*before[-1:], *(change for change in changes if change.at_ns > playback.from_ns)]
+    times = ["0", *(playback.key_time(change.at_ns) for change in shown[1:])]
+    fills = [_ROLE_COLORS[change.role] for change in shown]
     parts = [
-        f"<circle cx='{x:.0f}' cy='{y:.0f}' r='{_DISC}' fill='{fills[0]}' stroke='#777'>"
-        f"{film.move('fill', fills, times, 'discrete')}</circle>",
+        f"<circle cx='{x:.0f}' cy='{y:.0f}' r='{_MEMBER_RADIUS}' fill='{fills[0]}' stroke='#777'>"
+        f"{playback.animate_tag('fill', fills, times, 'discrete')}</circle>",
         f"<text x='{x:.0f}' y='{y - 4:.0f}' text-anchor='middle' font-size='14'>{escape(name)}</text>",
     ]
     ends = [*times[1:], "1"]
     for change, start, end in zip(shown, times, ends, strict=True):
-        seen = film.move("visibility", ["hidden", "visible", "hidden"], ["0", start, end], "discrete")
+        visibility = playback.animate_tag("visibility", ["hidden", "visible", "hidden"], ["0", start, end], "discrete")
         text = "down" if change.role == "down" else f"term {change.term}"
         parts.append(
             f"<text x='{x:.0f}' y='{y + 13:.0f}' text-anchor='middle' font-size='11' visibility='hidden'>"
-            f"{text}{seen}</text>"
+            f"{text}{visibility}</text>"
         )
     return "".join(parts)
 
 
-def _dot(film: _Film, kind: str, source: Place, target: Place, sent: int, arrives: int, reach: float) -> str:
+def _message_svg(playback: _Playback, kind: str, source: Point, target: Point, sent: int, arrival_ns: int, reach: float) -> str:
     """Return the SVG of a moving message. `reach` is the fraction of the path that it travels."""
-    about = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
-    start, end = film.share(sent), film.share(arrives)
+    category = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
+    start, end = playback.key_time(sent), playback.key_time(arrival_ns)
     if float(end) <= float(start):
         end = f"{min(1.0, float(start) + 0.0005):.5f}"
     moves = []
@@ -177,18 +177,18 @@ def _dot(film: _Film, kind: str, source: Place, target: Place, sent: int, arrive
         begin = source[axis]
         stop = begin + reach * (target[axis] - begin)
         values = [f"{begin:.0f}", f"{begin:.0f}", f"{stop:.0f}", f"{stop:.0f}"]
-        moves.append(film.move(attribute, values, ["0", start, end, "1"]))
-    seen = film.move("visibility", ["hidden", "visible", "hidden"], ["0", start, end], "discrete")
+        moves.append(playback.animate_tag(attribute, values, ["0", start, end, "1"]))
+    visibility = playback.animate_tag("visibility", ["hidden", "visible", "hidden"], ["0", start, end], "discrete")
     # Responses are drawn smaller than requests.
     radius = 4 if kind.endswith("resp") else 6
-    fill = _KINDS.get(about, "#CC79A7")
-    return f"<circle r='{radius}' fill='{fill}' visibility='hidden'>{''.join(moves)}{seen}</circle>"
+    fill = _MESSAGE_COLORS.get(category, "#CC79A7")
+    return f"<circle r='{radius}' fill='{fill}' visibility='hidden'>{''.join(moves)}{visibility}</circle>"
 
 
-def _clock(film: _Film) -> str:
-    low, high = f"{film.from_ns / _MS:,.0f} ms", f"{film.until_ns / _MS:,.0f} ms"
+def _progress_svg(playback: _Playback) -> str:
+    low, high = f"{playback.from_ns / _MS:,.0f} ms", f"{playback.until_ns / _MS:,.0f} ms"
     width, y = _SIZE - 40, _SIZE - 14
-    move = film.move("width", ["0", str(width)], ["0", "1"])
+    move = playback.animate_tag("width", ["0", str(width)], ["0", "1"])
     return (
         f"<rect x='20' y='{y}' width='{width}' height='5' fill='#e3e3e3'/>"
         f"<rect x='20' y='{y}' width='0' height='5' fill='#0072B2'>{move}</rect>"
@@ -197,17 +197,17 @@ def _clock(film: _Film) -> str:
     )
 
 
-def _legend() -> str:
+def _legend_svg() -> str:
     parts, x = [], 20
     names = {"leader": "leader", "candidate": "candidate", "pre_candidate": "pre-candidate", "follower": "follower"}
     for role, text in names.items():
-        parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 8}' r='6' fill='{_ROLES[role]}' stroke='#777'/>")
+        parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 8}' r='6' fill='{_ROLE_COLORS[role]}' stroke='#777'/>")
         parts.append(f"<text x='{x + 16}' y='{_SIZE + 12}' font-size='11'>{text}</text>")
         x += 34 + 6 * len(text)
     x = 20
     kinds = {"vote": "votes", "pre_vote": "pre-votes", "append": "appends", "heartbeat": "heartbeats"}
     for kind, text in kinds.items():
-        parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 28}' r='4' fill='{_KINDS[kind]}'/>")
+        parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 28}' r='4' fill='{_MESSAGE_COLORS[kind]}'/>")
         parts.append(f"<text x='{x + 16}' y='{_SIZE + 32}' font-size='11'>{text}</text>")
         x += 34 + 6 * len(text)
     return "".join(parts)

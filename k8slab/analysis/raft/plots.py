@@ -36,12 +36,12 @@ ROLE_COLORS: Final = {
 }  # fmt: skip
 _ROLE_NAMES: Final = {"pre_candidate": "pre-candidate", "down": "down"}
 # Color and legend label of each message category.
-_MESSAGES: Final = {
+_MESSAGE_STYLES: Final = {
     "vote": ("#D55E00", "votes"), "pre_vote": ("#E69F00", "pre-votes"), "append": ("#009E73", "appends"),
     "heartbeat": ("#9a9a9a", "heartbeats"), "other": ("#CC79A7", "other messages"),
 }  # fmt: skip
-_MOST_MESSAGES: Final = 4000
-_BAR: Final = 0.34  # Bar height as a fraction of the lane height.
+_MAX_MESSAGES: Final = 4000
+_BAR_HEIGHT: Final = 0.34  # Bar height as a fraction of the lane height.
 Times = Union["Elections", "Replication", npt.ArrayLike]
 
 
@@ -124,11 +124,11 @@ class LabPlots:
         InputError
             If no write completed.
         """
-        waits = self._run.commit_latency_ns() / _MS
-        if not len(waits):
+        latencies_ms = self._run.commit_latency_ns() / _MS
+        if not len(latencies_ms):
             raise InputError("no write completed in this run, so there is no latency to plot")
         x = "Write latency (ms)"
-        return distribution_plot({"writes": waits}, title="Client write latency", x=x, ax=ax)
+        return distribution_plot({"writes": latencies_ms}, title="Client write latency", x=x, ax=ax)
 
     def animation(self, from_ms: float = 0.0, until_ms: float | None = None, *, seconds: float = 20.0) -> Animation:
         """Animate the members and their messages, for display in a notebook. See `animate`.
@@ -192,13 +192,13 @@ def timeline(
     InputError
         Unless `0 <= from_ms < until_ms`.
     """
-    from_ns, until_ns = _span(run, from_ms, until_ms)
+    from_ns, until_ns = _interval_ns(run, from_ms, until_ms)
     members = [name for name in run.members if any(change.member == name for change in run.record.roles)]
     lanes = {member: -float(row) for row, member in enumerate(members)}
     ax = style.new_axes(ax, 10.0, 1.3 + 0.75 * len(members))
     _draw_roles(ax, run, lanes, from_ns, until_ns)
     sent = [m for m in run.record.messages if from_ns <= m.sent_ns <= until_ns and {m.source, m.target} <= lanes.keys()]
-    shown = len(sent) <= _MOST_MESSAGES if messages is None else messages
+    shown = len(sent) <= _MAX_MESSAGES if messages is None else messages
     kinds = _draw_messages(ax, sent, lanes) if shown else []
     _draw_actions(ax, run, from_ns, until_ns, len(members))
     ax.set(xlim=(from_ns / _MS, until_ns / _MS), ylim=(-len(members) + 0.4, 0.75))
@@ -209,7 +209,7 @@ def timeline(
         Patch(facecolor=color, edgecolor="#999999", hatch="////" * (role == "down"), label=_ROLE_NAMES.get(role, role))
         for role, color in ROLE_COLORS.items()
     ]
-    lines = [Line2D([], [], color=_MESSAGES[kind][0], label=_MESSAGES[kind][1]) for kind in kinds]
+    lines = [Line2D([], [], color=_MESSAGE_STYLES[kind][0], label=_MESSAGE_STYLES[kind][1]) for kind in kinds]
     if shown and any(m.arrived_ns < 0 for m in sent):
         lines.append(Line2D([], [], color=style.INK, marker="x", linestyle="", markersize=5, label="lost"))
     style.legend(ax, handles=[*roles, *lines])
@@ -219,7 +219,7 @@ def timeline(
     return style.finish(ax, "Raft roles and terms over time", "Simulated time (ms)", "Member", note=note, grid="x")
 
 
-def _span(run: LabRun, from_ms: float, until_ms: float | None) -> tuple[int, int]:
+def _interval_ns(run: LabRun, from_ms: float, until_ms: float | None) -> tuple[int, int]:
     until_ns = run.ended_ns if until_ms is None else round(until_ms * _MS)
     from_ns = round(from_ms * _MS)
     if not 0 <= from_ns < until_ns:
@@ -238,56 +238,56 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
             if stop <= start:
                 continue
             ax.add_patch(
-                Rectangle((start, lane - _BAR / 2), stop - start, _BAR, facecolor=ROLE_COLORS[change.role],
+                Rectangle((start, lane - _BAR_HEIGHT / 2), stop - start, _BAR_HEIGHT, facecolor=ROLE_COLORS[change.role],
                           edgecolor="#8a8a8a", linewidth=0.5, hatch="////" * (change.role == "down"), zorder=2)
             )  # fmt: skip
             # Omit the term label if the bar is too narrow or the label would repeat the previous one.
             if stop - start > 0.022 * width and change.role != "down" and (change.role, change.term) != term_shown:
-                ink = "white" if change.role == "leader" else style.INK
-                ax.text(start + 0.004 * width, lane, str(change.term), fontsize=8, color=ink, va="center", zorder=4,
+                text_color = "white" if change.role == "leader" else style.INK
+                ax.text(start + 0.004 * width, lane, str(change.term), fontsize=8, color=text_color, va="center", zorder=4,
                         clip_on=True)
                 term_shown = (change.role, change.term)
 
 
-def _about(kind: str) -> str:
-    return next((about for about in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(about)), "other")
+def _message_category(kind: str) -> str:
+    return next((category for category in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(category)), "other")
 
 
 def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) -> list[str]:
     """Draw messages as lines between lanes, and return the categories that occur."""
-    found: dict[str, list[list[tuple[float, float]]]] = {}
+    segments: dict[str, list[list[tuple[float, float]]]] = {}
     crosses = []
-    ways = [m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0]
-    usual = float(np.median(ways)) if ways else 1.0
+    delays_ns = [m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0]
+    median_delay_ns = float(np.median(delays_ns)) if delays_ns else 1.0
     for m in sent:
         start, stop = lanes[m.source], lanes[m.target]
-        edge = _BAR / 2 if stop > start else -_BAR / 2
+        edge = _BAR_HEIGHT / 2 if stop > start else -_BAR_HEIGHT / 2
         begin = (m.sent_ns / _MS, start + edge)
         if m.arrived_ns < 0:
-            end = ((m.sent_ns + usual / 2) / _MS, (start + stop) / 2)
+            end = ((m.sent_ns + median_delay_ns / 2) / _MS, (start + stop) / 2)
             crosses.append(end)
         else:
             end = (m.arrived_ns / _MS, stop - edge)
-        found.setdefault(_about(m.kind), []).append([begin, end])
-    faint = 0.9 if len(sent) < 300 else 0.45
-    for about, lines in found.items():
-        color = _MESSAGES[about][0]
-        ax.add_collection(LineCollection(lines, colors=color, linewidths=0.8, alpha=faint, zorder=1.5), autolim=False)
+        segments.setdefault(_message_category(m.kind), []).append([begin, end])
+    alpha = 0.9 if len(sent) < 300 else 0.45
+    for category, lines in segments.items():
+        color = _MESSAGE_STYLES[category][0]
+        ax.add_collection(LineCollection(lines, colors=color, linewidths=0.8, alpha=alpha, zorder=1.5), autolim=False)
     if crosses:
         ax.plot(*zip(*crosses, strict=True), "x", color=style.INK, markersize=4, markeredgewidth=1.0, zorder=3)
-    return [about for about in _MESSAGES if about in found]
+    return [category for category in _MESSAGE_STYLES if category in segments]
 
 
 def _draw_actions(ax: Axes, run: LabRun, from_ns: int, until_ns: int, lanes: int) -> None:
     events = run.events()
     actions = events[(events["event"] == "action") & events["at_ns"].between(from_ns, until_ns)]
     last = -np.inf
-    for at_ns, what, member in actions[["at_ns", "detail", "member"]].itertuples(index=False):
+    for at_ns, action, member in actions[["at_ns", "detail", "member"]].itertuples(index=False):
         ax.axvline(at_ns / _MS, color=style.INK, linewidth=0.8, linestyle=(0, (3, 2)), zorder=1)
         # Omit labels that would overlap.
         if at_ns / _MS - last > 0.12 * (until_ns - from_ns) / _MS:
             last = at_ns / _MS
-            text = f" {what.lower()} {member}".rstrip()
+            text = f" {action.lower()} {member}".rstrip()
             ax.text(last, 0.7, text, fontsize=8, color=style.INK, va="top", clip_on=True)
 
 
@@ -327,24 +327,24 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
     ax = style.new_axes(ax, 10.0, 1.6 + 0.5 * len(logs))
     for row, log in enumerate(logs):
         for index in range(first, log.base_index + len(log.terms) + 1):
-            gone = index <= log.base_index
-            term = 0 if gone else log.terms[index - log.base_index - 1]
-            face = "#eeeeee" if gone else style.color(terms.index(term))
-            done = index <= log.committed
+            compacted = index <= log.base_index
+            term = 0 if compacted else log.terms[index - log.base_index - 1]
+            face = "#eeeeee" if compacted else style.color(terms.index(term))
+            committed = index <= log.committed
             ax.add_patch(
                 Rectangle((index - 0.5, -row - 0.36), 1, 0.72, facecolor=face, edgecolor="white", linewidth=1.2,
-                          alpha=1.0 if done or gone else 0.4, hatch="////" * gone)
+                          alpha=1.0 if committed or compacted else 0.4, hatch="////" * compacted)
             )  # fmt: skip
-            if not gone and last - first < 60:
-                ink = "white" if done else style.INK
-                ax.text(index, -row, str(term), ha="center", va="center", fontsize=8, color=ink)
+            if not compacted and last - first < 60:
+                text_color = "white" if committed else style.INK
+                ax.text(index, -row, str(term), ha="center", va="center", fontsize=8, color=text_color)
         if log.committed >= first:
             ax.plot([log.committed + 0.5] * 2, [-row - 0.46, -row + 0.46], color=style.INK, linewidth=2.4)
     ax.set(xlim=(first - 0.7, last + 0.9), ylim=(-len(logs) + 0.4, 0.6))
     ax.set_yticks([-row for row in range(len(logs))], [log.member for log in logs])
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)
-    style.legend(ax, "Term", [Patch(color=style.color(place), label=str(term)) for place, term in enumerate(terms)])
+    style.legend(ax, "Term", [Patch(color=style.color(position), label=str(term)) for position, term in enumerate(terms)])
     note = "Black bar: commit index. Pale: not known to be committed."
     note += " Hatched: compacted into a snapshot." if any(log.base_index >= first for log in logs) else ""
     return style.finish(ax, "Raft logs at the end of the run", "Log index", "Member", note=note, grid="none")
@@ -392,16 +392,16 @@ def distribution_plot(
     if not times:
         raise InputError("times is empty: expected at least one series")
     ax = style.new_axes(ax)
-    marked = published or {}
-    for position, (name, given) in enumerate(times.items()):
-        values, trials = _values(given)
+    references = published or {}
+    for position, (name, series) in enumerate(times.items()):
+        values, trials = _finite_times(series)
         share = 100.0 * np.arange(1, len(values) + 1) / trials
         # Downsample to 1,000 steps, which is enough for display.
-        at = np.unique(np.linspace(0, len(values) - 1, min(len(values), 1000)).round().astype(np.int64))
-        ax.step(values[at], share[at], where="post", linewidth=1.8, label=name, color=style.color(position),
-                linestyle="-" if marked else style.DASHES[position % len(style.DASHES)])
-        if name in marked:
-            ax.plot(marked[name]["time_ms"], 100.0 * marked[name]["share"], linestyle="", markersize=4.5,
+        indices = np.unique(np.linspace(0, len(values) - 1, min(len(values), 1000)).round().astype(np.int64))
+        ax.step(values[indices], share[indices], where="post", linewidth=1.8, label=name, color=style.color(position),
+                linestyle="-" if references else style.DASHES[position % len(style.DASHES)])
+        if name in references:
+            ax.plot(references[name]["time_ms"], 100.0 * references[name]["share"], linestyle="", markersize=4.5,
                     marker=style.MARKERS[position % len(style.MARKERS)], color=style.color(position),
                     markeredgecolor="white", markeredgewidth=0.5)
     ax.set_xscale("log")
@@ -413,13 +413,13 @@ def distribution_plot(
     ax.set(ylim=(-2.0, 102.0))
     ax.set_yticks(range(0, 101, 20))
     style.legend(ax)
-    said = note or ("Lines: simulated. Markers: published." if marked else "")
-    return style.finish(ax, title, x, "Cumulative probability (%)", note=said)
+    subtitle = note or ("Lines: simulated. Markers: published." if references else "")
+    return style.finish(ax, title, x, "Cumulative probability (%)", note=subtitle)
 
 
-def _values(given: Times) -> tuple[npt.NDArray[np.float64], int]:
+def _finite_times(series: Times) -> tuple[npt.NDArray[np.float64], int]:
     """Return the sorted finite times, and the total count including infinite times."""
-    raw = getattr(given, "time", getattr(given, "latency", given))
+    raw = getattr(series, "time", getattr(series, "latency", series))
     values = np.sort(np.asarray(raw, dtype=np.float64))
     if not len(values) or not np.isfinite(values[0]):
         raise InputError("a distribution needs at least one finite time")
@@ -428,12 +428,12 @@ def _values(given: Times) -> tuple[npt.NDArray[np.float64], int]:
 
 # -- ablations ---------------------------------------------------------------------------
 
-_LEVELS: Final = {
+_LEVEL_LABELS: Final = {
     "loss": "Message loss rate (%)", "deaf member": "Inbound message loss rate at one member (%)",
     "cut link": "Message loss rate on one link (%)",
     "clock drift": "Maximum clock drift (%)",
 }  # fmt: skip
-_MEASURES: Final = {
+_METRIC_LABELS: Final = {
     "unserved_percent": ("Time without a usable leader (%)", "Unavailability"),
     "leaders_per_minute": ("Leaders elected per minute", "Leader changes"),
     "candidacies_per_minute": ("Elections started per minute", "Election attempts"),
@@ -443,7 +443,7 @@ _MEASURES: Final = {
 def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
     """Plot a metric against the fault level, with one line and 95% confidence band per configuration."""
     ablation.value(metric, "both", ablation.frame["level_percent"].iloc[0] / 100)
-    y, title = _MEASURES[metric]
+    y, title = _METRIC_LABELS[metric]
     ax = style.new_axes(ax)
     frame = ablation.frame[ablation.frame["metric"] == metric]
     for position, (name, rows) in enumerate(frame.groupby("switches", sort=False)):
@@ -457,5 +457,5 @@ def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes
     style.legend(ax, "Enabled")
     trials = int(frame["trials"].iloc[0])
     note = f"{ablation.setup.members} members, {trials} trials per point. Bands: 95% confidence interval of the mean."
-    x = _LEVELS[ablation.condition]
+    x = _LEVEL_LABELS[ablation.condition]
     return style.finish(ax, f"{title} vs. {x.removesuffix(' (%)').lower()}", x, y, note=note)

@@ -11,14 +11,14 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import note_of, time_of
+from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
 
 # Above this count, points are smaller and more transparent to reduce overplotting.
-_FEW: Final = 1_500
+_MAX_OPAQUE_POINTS: Final = 1_500
 
 
 def store(run: Run, ax: Axes | None = None) -> Axes:
@@ -44,15 +44,15 @@ def store(run: Run, ax: Axes | None = None) -> Axes:
     if run.simulation.store is None:
         raise InputError("nothing to plot: the run has no store; pass store=Store() to Simulation")
     commits, spans = run.frames["commits"], run.frames["leaderless"]
-    edges, scale = time_of(np.array([0]), np.array([run.until_ns]))
+    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.2)
     handles: list[Any] = []
-    few = len(commits) <= _FEW
+    sparse = len(commits) <= _MAX_OPAQUE_POINTS
     for position, (name, rows) in enumerate(commits.groupby("controller")):
         handles += ax.plot(
-            rows["committed_ns"] * unit, rows["latency_ms"], linestyle="", markersize=3.5 if few else 2.0, label=name,
-            color=style.color(position), marker="os^Dv"[position % 5], alpha=0.75 if few else 0.3, mew=0,
+            rows["committed_ns"] * unit, rows["latency_ms"], linestyle="", markersize=3.5 if sparse else 2.0, label=name,
+            color=style.color(position), marker="os^Dv"[position % 5], alpha=0.75 if sparse else 0.3, mew=0,
         )  # fmt: skip
     for row in spans.itertuples():
         # An election takes 1 to 2 s, so in a run of days only the edge line makes it visible.
@@ -72,8 +72,8 @@ def store(run: Run, ax: Axes | None = None) -> Axes:
         style.thousands(ax.yaxis)
         ax.yaxis.set_minor_formatter(NullFormatter())
     ax.set_xlim(0, edges[-1])
-    store, times = run.simulation.store, "interval" if len(spans) == 1 else "intervals"
-    note = f"{store.members} members; {len(spans):,} {times} without a leader. {note_of(run)}"
+    store, noun = run.simulation.store, "interval" if len(spans) == 1 else "intervals"
+    note = f"{store.members} members; {len(spans):,} {noun} without a leader. {run_caption(run)}"
     return style.finish(ax, "Store commit latency", f"Simulated time ({scale})", "Commit latency (ms)", note=note)
 
 

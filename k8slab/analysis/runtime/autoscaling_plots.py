@@ -10,7 +10,7 @@ import pandas as pd
 from matplotlib.figure import Figure
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import note_of, time_of
+from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted
 
@@ -33,48 +33,48 @@ def autoscaling(run: Run, autoscaler: str | None = None) -> Figure:
     steps = run.frames.scaling
     steps = steps[steps["desired"] != steps["replicas"]]
     chosen = autoscaler if autoscaler is not None else max(names, key=lambda name: (steps["autoscaler"] == name).sum())
-    own, taken = frame[frame["autoscaler"] == chosen], steps[steps["autoscaler"] == chosen]
-    metrics = list(dict.fromkeys(own["metric"]))
+    samples, events = frame[frame["autoscaler"] == chosen], steps[steps["autoscaler"] == chosen]
+    metrics = list(dict.fromkeys(samples["metric"]))
     height = 2.9 + 1.9 * len(metrics)
     figure, axes = plt.subplots(
         1 + len(metrics), 1, figsize=(9.0, height), sharex=True, layout="constrained", squeeze=False,
         height_ratios=[1.3, *[1.0] * len(metrics)],
     )  # fmt: skip
-    _, scale = time_of(np.array([0]), np.array([run.until_ns]))
-    divisor = run.until_ns / time_of(np.array([0]), np.array([run.until_ns]))[0][-1]
-    _replicas(axes[0, 0], own[own["metric"] == metrics[0]], taken, divisor, run.until_ns)
-    note = f"{note_of(run)} {counted(len(taken), 'scaling event')}."
+    _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]
+    _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
+    note = f"{run_caption(run)} {counted(len(events), 'scaling event')}."
     style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "Replicas", note=note)
     for ax, metric in zip(axes[1:, 0], metrics, strict=True):
-        _metric(ax, own[own["metric"] == metric], divisor)
-        unit = own.loc[own["metric"] == metric, "unit"].iloc[0]
+        _draw_metric(ax, samples[samples["metric"] == metric], divisor)
+        unit = samples.loc[samples["metric"] == metric, "unit"].iloc[0]
         label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
         style.finish(ax, "", "", style.sentence(label))
     axes[-1, 0].set_xlabel(f"Simulated time ({scale})", fontsize=10, color=style.INK)
     return figure
 
 
-def _replicas(ax: Any, seen: pd.DataFrame, taken: pd.DataFrame, divisor: float, until_ns: int) -> None:
+def _draw_replicas(ax: Any, samples: pd.DataFrame, events: pd.DataFrame, divisor: float, until_ns: int) -> None:
     """Draw the desired replicas from the scaling events, and the ready replicas from the samples."""
-    first = int(seen["replicas"].iloc[0])
-    times = np.concatenate([[0], taken["time_ns"].to_numpy(), [until_ns]]) / divisor
-    wanted = np.concatenate([[first], taken["desired"].to_numpy()])
+    first = int(samples["replicas"].iloc[0])
+    times = np.concatenate([[0], events["time_ns"].to_numpy(), [until_ns]]) / divisor
+    desired = np.concatenate([[first], events["desired"].to_numpy()])
     # Use an area and a line, because two lines would mostly overlap.
     ax.fill_between(
-        seen["time_ns"] / divisor, seen["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0, label="ready"
+        samples["time_ns"] / divisor, samples["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0, label="ready"
     )
-    ax.stairs(wanted, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
+    ax.stairs(desired, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.whole_ticks(ax.yaxis)
 
 
-def _metric(ax: Any, seen: pd.DataFrame, divisor: float) -> None:
+def _draw_metric(ax: Any, samples: pd.DataFrame, divisor: float) -> None:
     """Draw the sampled metric and its target."""
-    ax.plot(seen["time_ns"] / divisor, seen["value"], color=style.color(2), linewidth=1.0, label="observed")
+    ax.plot(samples["time_ns"] / divisor, samples["value"], color=style.color(2), linewidth=1.0, label="observed")
     # Use dashes, because dots merge in the plot and then do not match the legend.
-    ax.axhline(seen["target"].iloc[0], color=style.INK, linewidth=1.3, linestyle=style.DASHES[1], label="target")
+    ax.axhline(samples["target"].iloc[0], color=style.INK, linewidth=1.3, linestyle=style.DASHES[1], label="target")
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)

@@ -21,19 +21,19 @@ def moves_frame(world: World, history: History | None = None) -> pd.DataFrame:
 
     The replacement of a workload's pod is the next pod that the workload created. A standalone pod replaces itself.
     """
-    told = world.sink.columns("descheduling")
-    instead, target = _replacements(world, told["pod_row"], told["time_ns"])
+    events = world.sink.columns("descheduling")
+    replacements, target = _replacements(world, events["pod_row"], events["time_ns"])
     state = world.state
     names = [None if row < 0 else state.node_name(int(row)) for row in target]
     return pd.DataFrame(
         {
-            "time_s": told["time_ns"] / SECOND_NS,
-            "strategy": told["strategy"],
-            "pod": texts(state.pod_name(int(row)) for row in told["pod_row"]),
-            "node": texts(state.node_name(int(row)) for row in told["node_row"]),
-            "replacement": texts(None if row < 0 else state.pod_name(int(row)) for row in instead),
+            "time_s": events["time_ns"] / SECOND_NS,
+            "strategy": events["strategy"],
+            "pod": texts(state.pod_name(int(row)) for row in events["pod_row"]),
+            "node": texts(state.node_name(int(row)) for row in events["node_row"]),
+            "replacement": texts(None if row < 0 else state.pod_name(int(row)) for row in replacements),
             "target": texts(names),
-            "moved_back": target == told["node_row"],
+            "moved_back": target == events["node_row"],
         }
     )
 
@@ -54,24 +54,24 @@ def _replacements(world: World, pods: Any, times: Any) -> tuple[np.ndarray, np.n
     state = world.state
     journal = state.journal.columns()
     added, bound = (journal["verb"] == VERBS.index(verb) for verb in ("POD_ADDED", "BOUND"))
-    first_node: dict[int, list[tuple[int, int]]] = {}
+    bindings: dict[int, list[tuple[int, int]]] = {}
     columns = (journal[name][bound] for name in ("time_ns", "pod_row", "node_row"))
     for at, pod, node in zip(*columns, strict=True):
-        first_node.setdefault(int(pod), []).append((int(at), int(node)))
-    made: dict[int, list[tuple[int, int]]] = {}
+        bindings.setdefault(int(pod), []).append((int(at), int(node)))
+    created: dict[int, list[tuple[int, int]]] = {}
     for at, pod in zip(journal["time_ns"][added], journal["pod_row"][added], strict=True):
         owner = int(state.pod_owner[pod])
         if owner >= 0:
-            made.setdefault(owner, []).append((int(at), int(pod)))
+            created.setdefault(owner, []).append((int(at), int(pod)))
     taken: set[int] = set()
-    instead, target = np.full(len(pods), -1), np.full(len(pods), -1)
-    for place, (row, at) in enumerate(zip(pods.tolist(), times.tolist(), strict=True)):
+    replacements, target = np.full(len(pods), -1), np.full(len(pods), -1)
+    for index, (row, at) in enumerate(zip(pods.tolist(), times.tolist(), strict=True)):
         owner = int(state.pod_owner[row])
         if owner < 0:
-            found = row
+            replacement = row
         else:
-            found = next((pod for when, pod in made.get(owner, ()) if when >= at and pod not in taken), -1)
-            taken.add(found)
-        instead[place] = found
-        target[place] = next((node for when, node in first_node.get(found, ()) if when >= at), -1)
-    return instead, target
+            replacement = next((pod for when, pod in created.get(owner, ()) if when >= at and pod not in taken), -1)
+            taken.add(replacement)
+        replacements[index] = replacement
+        target[index] = next((node for when, node in bindings.get(replacement, ()) if when >= at), -1)
+    return replacements, target

@@ -9,7 +9,7 @@ import numpy.typing as npt
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import note_of, time_of
+from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.units import counted
@@ -26,24 +26,24 @@ def failures(run: Run, ax: Axes | None = None) -> Axes:
     Raises InputError if no node was down or marked unreachable.
     """
     frames = run.frames
-    truth = frames.detections[frames.detections["detector"] == _acting(run)]
+    outages = frames.detections[frames.detections["detector"] == _active_detector(run)]
     health = frames.health[frames.health["pod"].isna()]
-    if not len(truth) and not len(health):
+    if not len(outages) and not len(health):
         raise InputError("nothing to plot: no node was down or marked unreachable. Pass faults to the Simulation")
     unknown = health["condition"] == "Unknown"
-    edges, scale = time_of(np.array([0]), np.array([run.until_ns]))
+    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.0)
-    down_at = np.concatenate([truth["down_s"], truth["up_s"]]) * 1e9
-    down_by = np.repeat([1, -1], len(truth))
-    gone = _gone_while_lost(health, frames.node_intervals)
-    held_at = np.concatenate([health["time_ns"].to_numpy(), gone])
-    held_by = np.concatenate([np.where(unknown, 1, -1), np.full(len(gone), -1)])
-    series = (("actually down", down_at, down_by), ("marked unreachable", held_at, held_by))
-    for position, (label, at, by) in enumerate(series):
+    down_at = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
+    down_delta = np.repeat([1, -1], len(outages))
+    removed_ns = _removed_while_unreachable(health, frames.node_intervals)
+    marked_at = np.concatenate([health["time_ns"].to_numpy(), removed_ns])
+    marked_delta = np.concatenate([np.where(unknown, 1, -1), np.full(len(removed_ns), -1)])
+    series = (("actually down", down_at, down_delta), ("marked unreachable", marked_at, marked_delta))
+    for position, (label, at, delta) in enumerate(series):
         order = np.argsort(at, kind="stable")
         times = np.concatenate([[0], at[order], [run.until_ns]]) * unit
-        level = np.concatenate([[0], np.cumsum(by[order])])
+        level = np.concatenate([[0], np.cumsum(delta[order])])
         # Use an area and a line, because two lines would mostly overlap.
         if position == 0:
             ax.stairs(level, times, fill=True, color=style.SECOND, alpha=0.35, linewidth=0, label=label)
@@ -54,8 +54,8 @@ def failures(run: Run, ax: Axes | None = None) -> Axes:
     ax.margins(x=0.0)
     style.whole_ticks(ax.yaxis)
     evicted, restarts = (run.metrics[name][0] for name in ("pods_evicted", "restarts"))
-    done = f"{note_of(run)} {counted(int(evicted), 'pod')} evicted, {counted(int(restarts), 'container restart')}."
-    return style.finish(ax, "Node failures", f"Simulated time ({scale})", "Nodes", note=done)
+    note = f"{run_caption(run)} {counted(int(evicted), 'pod')} evicted, {counted(int(restarts), 'container restart')}."
+    return style.finish(ax, "Node failures", f"Simulated time ({scale})", "Nodes", note=note)
 
 
 def detectors(run: Run, ax: Axes | None = None) -> Axes:
@@ -66,11 +66,11 @@ def detectors(run: Run, ax: Axes | None = None) -> Axes:
     scores = run.frames.detectors
     if not len(scores) or not scores["outages"].iloc[0]:
         raise InputError("nothing to plot: no node was down. Pass faults such as NodeFailures to the Simulation")
-    found = run.frames.detections
+    detections = run.frames.detections
     ax = style.new_axes(ax, 7.8, 4.2)
     longest = np.nanmax([scores["delay_max_s"].max(), 1.0])
     for position, row in enumerate(scores.itertuples()):
-        delay = np.sort(found.loc[found["detector"] == row.detector, "delay_s"].dropna().to_numpy())
+        delay = np.sort(detections.loc[detections["detector"] == row.detector, "delay_s"].dropna().to_numpy())
         share = 100.0 * np.arange(len(delay) + 1) / row.outages
         name = f"{row.detector} ({row.wrong:,} of {row.suspicions:,})"
         times = np.concatenate([[0.0], delay, [1.05 * longest]])
@@ -79,11 +79,11 @@ def detectors(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_ylim(0, 103)
     ax.set_xlim(0, 1.05 * longest)
     outages = int(scores["outages"].iloc[0])
-    note = f"{note_of(run)} {counted(outages, 'node outage')}."
+    note = f"{run_caption(run)} {counted(outages, 'node outage')}."
     return style.finish(ax, "Failure detection delay", "Time since outage start (s)", "Outages detected (%)", note=note)
 
 
-def _gone_while_lost(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArray[np.float64]:
+def _removed_while_unreachable(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArray[np.float64]:
     """Return the removal times, in ns, of nodes that were removed while marked unreachable."""
     last = health.groupby("node", sort=False).tail(1)
     lost = last.loc[last["condition"] == "Unknown", "node"]
@@ -91,6 +91,6 @@ def _gone_while_lost(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArr
     return np.asarray(ended["ended_s"] * SECOND_NS, dtype=np.float64)
 
 
-def _acting(run: Run) -> str:
+def _active_detector(run: Run) -> str:
     scores = run.frames.detectors
     return str(scores["detector"].iloc[0]) if len(scores) else ""

@@ -10,8 +10,8 @@ import pandas as pd
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.simulation.health.detection import Detection, all_detectors, detect, repairs
-from k8slab.simulation.workloads.availability import Steps, ready_spells, serving_spells, workload_steps
+from k8slab.simulation.health.detection import Detection, all_detectors, evaluate_detector, taint_evictions
+from k8slab.simulation.workloads.availability import CountSeries, ready_intervals, serving_intervals, workload_steps
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def detectors_frame(world: World, history: History) -> pd.DataFrame:
     """Return one row per detector, the active one first. Only the active detector has eviction costs."""
     frame: dict[str, list[Any]] = {name: [] for name in ("detector", "acted", *_SCORES, *_COSTS)}
     for number, (name, detection) in enumerate(_detections(world)):
-        costs = repairs(world).costs() if number == 0 else dict.fromkeys(_COSTS, np.nan)
+        costs = taint_evictions(world).costs() if number == 0 else dict.fromkeys(_COSTS, np.nan)
         row = {"detector": name, "acted": number == 0, **detection.scores(), **costs}
         for column, value in row.items():
             frame[column].append(value)
@@ -43,11 +43,11 @@ def detections_frame(world: World, history: History) -> pd.DataFrame:
     parts = [
         pd.DataFrame(
             {
-                "detector": np.full(len(detection.found_ns), name, dtype=object),
+                "detector": np.full(len(detection.detected_ns), name, dtype=object),
                 "node": np.array([names[row] for row in detection.down_node.tolist()], dtype=object),
                 "down_s": detection.down_start_ns / SECOND_NS,
                 "up_s": detection.down_end_ns / SECOND_NS,
-                "found_s": np.where(detection.found_ns == NEVER, np.nan, detection.found_ns / SECOND_NS),
+                "found_s": np.where(detection.detected_ns == NEVER, np.nan, detection.detected_ns / SECOND_NS),
                 "delay_s": detection.delay_s,
             }
         )
@@ -58,17 +58,17 @@ def detections_frame(world: World, history: History) -> pd.DataFrame:
 
 def availability_frame(world: World, history: History) -> pd.DataFrame:
     """Return one row per change in a workload's number of ready or serving pods."""
-    ready = ready_spells(world)
-    serving = serving_spells(world, ready)
+    ready = ready_intervals(world)
+    serving = serving_intervals(world, ready)
     frame: dict[str, list[Any]] = {name: [] for name in ("time_s", "workload", "ready", "serving")}
     for owner, name in enumerate(world.workloads.names):
-        counts = [workload_steps(world, spells, owner) for spells in (ready, serving)]
+        counts = [workload_steps(world, intervals, owner) for intervals in (ready, serving)]
         at = np.unique(np.concatenate([steps.at_ns for steps in counts]))
         frame["time_s"].append(at / SECOND_NS)
         frame["workload"].append(np.full(len(at), name, dtype=object))
         for column, steps in zip(("ready", "serving"), counts, strict=True):
-            known = np.searchsorted(steps.at_ns, at, side="right")
-            frame[column].append(np.append(0, steps.value)[known])
+            step_index = np.searchsorted(steps.at_ns, at, side="right")
+            frame[column].append(np.append(0, steps.value)[step_index])
     empty = {"time_s": np.float64, "workload": object, "ready": np.int64, "serving": np.int64}
     return pd.DataFrame(
         {name: np.concatenate([np.zeros(0, dtype=empty[name]), *parts]) for name, parts in frame.items()}
@@ -81,25 +81,25 @@ def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
     Covers Deployments and StatefulSets, and follows the replica counts that autoscalers set. Returns None if no
     replicas were desired.
     """
-    kept = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
-    if not kept:
+    initial_replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
+    if not initial_replicas:
         return None
-    until_ns, told = world.clock.now(), world.sink.columns("scaling")
-    serving = serving_spells(world, ready_spells(world))
-    missing = wanted = 0
+    until_ns, scaling = world.clock.now(), world.sink.columns("scaling")
+    serving = serving_intervals(world, ready_intervals(world))
+    missing_pod_ns = desired_pod_ns = 0
     for owner, name in enumerate(world.workloads.names):
-        if name not in kept:
+        if name not in initial_replicas:
             continue
-        have = workload_steps(world, serving, owner)
-        mine = np.asarray(told["workload"] == name)
-        want = Steps(np.append(0, told["time_ns"][mine]), np.append(kept[name], told["desired"][mine]))
-        at = np.unique(np.concatenate([want.at_ns, have.at_ns]))
-        lasted = np.diff(np.append(at, until_ns))
-        replicas = want.value[np.searchsorted(want.at_ns, at, side="right") - 1]
-        there = np.append(0, have.value)[np.searchsorted(have.at_ns, at, side="right")]
-        missing += int((np.maximum(replicas - there, 0) * lasted).sum())
-        wanted += int((replicas * lasted).sum())
-    return 100.0 * missing / wanted if wanted else None
+        serving_steps = workload_steps(world, serving, owner)
+        selected = np.asarray(scaling["workload"] == name)
+        desired_steps = CountSeries(np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected]))
+        at = np.unique(np.concatenate([desired_steps.at_ns, serving_steps.at_ns]))
+        durations = np.diff(np.append(at, until_ns))
+        replicas = desired_steps.value[np.searchsorted(desired_steps.at_ns, at, side="right") - 1]
+        available = np.append(0, serving_steps.value)[np.searchsorted(serving_steps.at_ns, at, side="right")]
+        missing_pod_ns += int((np.maximum(replicas - available, 0) * durations).sum())
+        desired_pod_ns += int((replicas * durations).sum())
+    return 100.0 * missing_pod_ns / desired_pod_ns if desired_pod_ns else None
 
 
 _NO_DETECTIONS: Final = {
@@ -112,4 +112,4 @@ _NO_DETECTIONS: Final = {
 def _detections(world: World) -> list[tuple[str, Detection]]:
     if "health" not in world.parts:
         return []
-    return [(name, detect(world, detector)) for name, detector in all_detectors(world).items()]
+    return [(name, evaluate_detector(world, detector)) for name, detector in all_detectors(world).items()]

@@ -47,7 +47,7 @@ _LABELS: Final = {
 _UNIT_SUFFIXES: Final = {"percent": "\u00a0%", "percentage points": "\u00a0pp", "ms": "\u00a0ms"}
 
 
-def shown(value: float, unit: str) -> str:
+def format_metric(value: float, unit: str) -> str:
     """Format a metric value with its unit."""
     if not np.isfinite(value):
         return "-"
@@ -58,7 +58,7 @@ def shown(value: float, unit: str) -> str:
     return text + _UNIT_SUFFIXES.get(unit, "")
 
 
-def named(metric: str) -> str:
+def metric_label(metric: str) -> str:
     """Return the display label of a run metric.
 
     >>> [named(metric) for metric in ("pending_p95", "cpu_used_mean", "pods_evicted")]

@@ -8,10 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.node_autoscaling import node_plots
-from k8slab.analysis.page import picture, template, whole_picture
+from k8slab.analysis.page import embed_figure, embed_plot, template
 from k8slab.analysis.raft import store_plots
 from k8slab.analysis.runtime import autoscaling_plots, failure_plots, run_plots
-from k8slab.analysis.runtime.metric_text import named, shown
+from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -19,29 +19,29 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
     from k8slab.experiments.runtime.simulation import Simulation
 
-_WORST: Final = 10
-_AUTOSCALERS: Final = 3
+_MAX_PODS_LISTED: Final = 10
+_MAX_AUTOSCALERS: Final = 3
 # The maximum number of inputs of one type that are listed individually.
-_ALIKE: Final = 6
+_MAX_PER_TYPE: Final = 6
 
 
 def render(run: Run, against: Counterfactual | None = None) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
-    setup, manifest = run.simulation, run.manifest()
+    simulation, manifest = run.simulation, run.manifest()
     return template("simulation.html").render(
-        title=f"{setup.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
+        title=f"{simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
         answer=run.answer(),
         facts=_facts(run),
         notices=run.notices,
         sections=_sections(run),
-        columns=[setup.policy.name] + ([against.other.simulation.policy.name, "difference"] if against else []),
+        columns=[simulation.policy.name] + ([against.other.simulation.policy.name, "difference"] if against else []),
         rows=_rows(run, against),
         rows_note=_note(run, against),
-        worst=_worst(run),
+        worst=_longest_waits(run),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
-        parts=_parts(setup),
-        policy=f"{setup.policy.name}: {setup.policy.summary}",
+        parts=_input_rows(simulation),
+        policy=f"{simulation.policy.name}: {simulation.policy.summary}",
     )
 
 
@@ -53,7 +53,7 @@ def _facts(run: Run) -> list[tuple[str, str]]:
         ("nodes", run.nodes_text().removesuffix(" nodes").removesuffix(" node")),
         ("pods arrived", f"{metrics['pods_arrived'][0]:,.0f}"),
         ("mean running pods", f"{metrics['running_mean'][0]:,.0f}"),
-        ("p95 wait time", shown(*metrics["pending_p95"])),
+        ("p95 wait time", format_metric(*metrics["pending_p95"])),
         ("mean CPU requested", "-" if math.isnan(requested) else f"{requested:.1f} %"),
         ("seed", f"{run.simulation.seed}"),
     ]
@@ -64,12 +64,12 @@ def _sections(run: Run) -> list[dict[str, Any]]:
         {
             "title": "Pods",
             "text": "Running pods are bound to a node. Pending pods are waiting to be scheduled.",
-            "figures": [picture(lambda ax: run_plots.timeline(run, ax), 3.6, "Running and pending pods over time")],
+            "figures": [embed_plot(lambda ax: run_plots.timeline(run, ax), 3.6, "Running and pending pods over time")],
         },
         {
             "title": "Utilization",
             "text": "Pod requests and usage, as a share of the allocatable capacity of ready nodes.",
-            "figures": [picture(lambda ax: run_plots.utilization(run, ax), 3.8, "Utilization over time")],
+            "figures": [embed_plot(lambda ax: run_plots.utilization(run, ax), 3.8, "Utilization over time")],
         },
     ]
     if math.isnan(run.metrics["cpu_requested_mean"][0]):
@@ -79,97 +79,97 @@ def _sections(run: Run) -> list[dict[str, Any]]:
             {
                 "title": "Wait time",
                 "text": "A pod's wait time is the total time that it was pending. Both axes are logarithmic.",
-                "figures": [picture(lambda ax: run_plots.pending(run, ax), 3.6, "Distribution of pod wait times")],
+                "figures": [embed_plot(lambda ax: run_plots.pending(run, ax), 3.6, "Distribution of pod wait times")],
             }
         )
-    return [*sections, *_of_autoscalers(run), *_of_failures(run), *_of_the_store(run)]
+    return [*sections, *_autoscaler_sections(run), *_failure_sections(run), *_store_sections(run)]
 
 
-def _of_autoscalers(run: Run) -> list[dict[str, Any]]:
+def _autoscaler_sections(run: Run) -> list[dict[str, Any]]:
     """Return a section for the three most active pod autoscalers and a section for the node groups."""
     steps = run.frames.scaling
-    taken = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
-    names = sorted(dict.fromkeys(run.frames.autoscaling["autoscaler"]), key=lambda name: (-taken.get(name, 0), name))
+    event_counts = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
+    names = sorted(dict.fromkeys(run.frames.autoscaling["autoscaler"]), key=lambda name: (-event_counts.get(name, 0), name))
     sections = []
     if names:
-        left = len(names) - _AUTOSCALERS
-        few = f" The {_AUTOSCALERS} most active of {len(names)} autoscalers are shown." if left > 0 else ""
+        omitted = len(names) - _MAX_AUTOSCALERS
+        selection_note = f" The {_MAX_AUTOSCALERS} most active of {len(names)} autoscalers are shown." if omitted > 0 else ""
         figures = [
-            whole_picture(partial(autoscaling_plots.autoscaling, run, name), f"Autoscaler {name} over time")
-            for name in names[:_AUTOSCALERS]
+            embed_figure(partial(autoscaling_plots.autoscaling, run, name), f"Autoscaler {name} over time")
+            for name in names[:_MAX_AUTOSCALERS]
         ]
-        text = f"Desired and ready replicas, and the metrics that drive scaling.{few}"
+        text = f"Desired and ready replicas, and the metrics that drive scaling.{selection_note}"
         sections.append({"title": "Pod autoscaling", "text": text, "figures": figures})
     if len(run.frames.node_groups):
         figures = [
-            picture(lambda ax: node_plots.node_groups(run, ax), 3.8, "Node group sizes over time"),
-            picture(lambda ax: node_plots.cost(run, ax), 3.4, "Hourly node cost over time"),
+            embed_plot(lambda ax: node_plots.node_groups(run, ax), 3.8, "Node group sizes over time"),
+            embed_plot(lambda ax: node_plots.cost(run, ax), 3.4, "Hourly node cost over time"),
         ]
         text = "The size of each node group, and the total cost at the prices of the instance catalog."
         sections.append({"title": "Node autoscaling", "text": text, "figures": figures})
     return sections
 
 
-def _of_failures(run: Run) -> list[dict[str, Any]]:
+def _failure_sections(run: Run) -> list[dict[str, Any]]:
     """Return the section on node failures and their detection, if there were any."""
     if not len(run.frames.detections) and not run.frames.health["pod"].isna().any():
         return []
-    figures = [picture(lambda ax: failure_plots.failures(run, ax), 3.6, "Node failures over time")]
+    figures = [embed_plot(lambda ax: failure_plots.failures(run, ax), 3.6, "Node failures over time")]
     scores = run.frames.detectors
     if len(scores) and scores["outages"].iloc[0]:
-        figures.append(picture(lambda ax: failure_plots.detectors(run, ax), 3.6, "Failure detection delay"))
+        figures.append(embed_plot(lambda ax: failure_plots.detectors(run, ax), 3.6, "Failure detection delay"))
     text = "Node outages, and how long the control plane took to detect them."
     return [{"title": "Failures", "text": text, "figures": figures}]
 
 
-def _of_the_store(run: Run) -> list[dict[str, Any]]:
+def _store_sections(run: Run) -> list[dict[str, Any]]:
     sections = []
     if run.simulation.store is not None:
         text = "Commit latency of each controller's writes, and the intervals in which the store had no leader."
-        figure = picture(lambda ax: store_plots.store(run, ax), 3.8, text)
+        figure = embed_plot(lambda ax: store_plots.store(run, ax), 3.8, text)
         sections.append({"title": "Control plane store", "text": text, "figures": [figure]})
     return sections
 
 
 def _rows(run: Run, against: Counterfactual | None) -> list[dict[str, Any]]:
-    beside = {} if against is None else {row.metric: row for row in against.frame.itertuples()}
+    compared = {} if against is None else {row.metric: row for row in against.frame.itertuples()}
     rows = []
     for name, (value, unit) in run.metrics.items():
         if name.endswith("_told") and not value:
             continue
-        row = beside.get(name)
-        cells = [shown(value if row is None else row.base, unit)]
+        row = compared.get(name)
+        cells = [format_metric(value if row is None else row.base, unit)]
         if against is not None:
-            cells += ["-", "-"] if row is None else [shown(row.other, unit), _differs(row, unit)]
-        rows.append({"name": named(name), "cells": cells})
+            cells += ["-", "-"] if row is None else [format_metric(row.other, unit), _difference_text(row, unit)]
+        rows.append({"name": metric_label(name), "cells": cells})
     return rows
 
 
 def _note(run: Run, against: Counterfactual | None) -> str:
     pairs = 1 if against is None else len(against.pairs)
     seeds = f"{run.simulation.seed} to {run.simulation.seed + pairs - 1}"
-    of_pairs = (
+    pairs_note = (
         f" Values are means over {pairs} pairs of runs (seeds {seeds}). Parentheses show the 95 % confidence interval "
         "of the paired difference."
     )
     if against is not None and against.exact:
-        of_pairs = f" Seeds {seeds} all gave the same result, so the differences are exact."
+        pairs_note = f" Seeds {seeds} all gave the same result, so the differences are exact."
     note = "Means of pod counts, node counts and utilization are time-weighted."
     if against is not None:
         note += " The plots show the first policy. Differences are the second minus the first (pp: percentage points)."
-    return note + (of_pairs if pairs > 1 else "")
+    return note + (pairs_note if pairs > 1 else "")
 
 
-def _differs(row: Any, unit: str) -> str:
+def _difference_text(row: Any, unit: str) -> str:
     unit = "percentage points" if unit == "percent" else unit
     if not row.low < row.high:
-        return shown(row.difference, unit)
-    return f"{shown(row.difference, unit)} ({shown(row.low, unit)} to {shown(row.high, unit)})"
+        return format_metric(row.difference, unit)
+    return f"{format_metric(row.difference, unit)} ({format_metric(row.low, unit)} to {format_metric(row.high, unit)})"
 
 
-def _worst(run: Run) -> list[dict[str, Any]]:
+def _longest_waits(run: Run) -> list[dict[str, Any]]:
     pods = run.frames.pods
-    longest = pods[pods["pending_s"] > 0].nlargest(_WORST, "pending_s", keep="first")
+    longest = pods[pods["pending_s"] > 0].nlargest(_MAX_PODS_LISTED, "pending_s", keep="first")
     return [
         {
             "pod": row.pod, "waited": format_duration(round(row.pending_s * 1e9)), "outcome": row.outcome,
@@ -179,15 +179,15 @@ def _worst(run: Run) -> list[dict[str, Any]]:
     ]  # fmt: skip
 
 
-def _parts(setup: Simulation) -> list[dict[str, str]]:
+def _input_rows(simulation: Simulation) -> list[dict[str, str]]:
     """List the simulation's inputs. Only the first few of each type are shown, so that no type hides the rest."""
-    others = [one for one in (setup.health, setup.store) if one is not None]
-    parts = [*setup.parts, *setup.autoscalers, *setup.faults, *others, *setup.namespaces]
-    found = []
+    others = [setting for setting in (simulation.health, simulation.store) if setting is not None]
+    parts = [*simulation.parts, *simulation.autoscalers, *simulation.faults, *others, *simulation.namespaces]
+    rows = []
     for kind in dict.fromkeys(type(part).__name__ for part in parts):
-        alike = [part for part in parts if type(part).__name__ == kind]
-        shown = alike if len(alike) <= _ALIKE else alike[: _ALIKE - 1]
-        found += [{"kind": kind, "text": repr(part)} for part in shown]
-        if len(alike) > len(shown):
-            found.append({"kind": kind, "text": f"... and {len(alike) - len(shown):,} more, listed in the manifest"})
-    return found
+        same_type = [part for part in parts if type(part).__name__ == kind]
+        listed = same_type if len(same_type) <= _MAX_PER_TYPE else same_type[: _MAX_PER_TYPE - 1]
+        rows += [{"kind": kind, "text": repr(part)} for part in listed]
+        if len(same_type) > len(listed):
+            rows.append({"kind": kind, "text": f"... and {len(same_type) - len(listed):,} more, listed in the manifest"})
+    return rows

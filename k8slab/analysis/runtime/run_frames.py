@@ -69,8 +69,8 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
     for resource in state.schema.names:
         if resource != PODS:
             mean = history.node_means(state.schema.index(resource))
-            room = state.allocatable[state.schema.index(resource)]
-            frame[percent_column(resource, "requested")] = _percent(mean, room)
+            capacity = state.allocatable[state.schema.index(resource)]
+            frame[percent_column(resource, "requested")] = _percent(mean, capacity)
     return pd.DataFrame(frame)
 
 
@@ -88,21 +88,21 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
     for resource in state.schema.names:
         row = state.schema.index(resource)
         if resource != PODS:
-            room = history.usable(row).means(edges)
-            asked = history.requested(row).means(edges)
-            frame[percent_column(resource, "requested")] = _percent(asked, room)
-            frame[percent_column(resource, "used")] = _percent(_used(world, history, row, edges), room)
+            capacity = history.usable(row).means(edges)
+            requested = history.requested(row).means(edges)
+            frame[percent_column(resource, "requested")] = _percent(requested, capacity)
+            frame[percent_column(resource, "used")] = _percent(_used(world, history, row, edges), capacity)
     return pd.DataFrame(frame)
 
 
 def _used(world: World, history: History, resource: int, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean usage per bin. The shared CPU loads of deployments are sampled at bin centers."""
-    used = history.held(world.usage.steady(resource)).means(edges)
+    used = history.bound_total(world.usage.steady(resource)).means(edges)
     if world.state.schema.names[resource] == CPU:
-        middles = (edges[:-1] + edges[1:]) // 2
+        centers = (edges[:-1] + edges[1:]) // 2
         for owner, load in world.usage.loads_by_owner.items():
-            served = history.pods_of(owner).value_at(middles) > 0
-            used += np.where(served, load.at(middles), 0)
+            served = history.pods_of(owner).value_at(centers) > 0
+            used += np.where(served, load.at(centers), 0)
     return used
 
 
@@ -110,7 +110,7 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
     """Return an event table of the controllers, with pod and node rows replaced by names."""
     columns = world.sink.columns(table)
     if table == "faults":
-        columns = _lived_through(columns, removed_ns(world))
+        columns = _effective_faults(columns, removed_ns(world))
     frame: dict[str, Any] = {}
     for name in TABLES[table]:
         if name == "pod_row":
@@ -122,16 +122,16 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
     return pd.DataFrame(frame)
 
 
-def _lived_through(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
+def _effective_faults(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
     """Cut faults at the removal time of their node, and sort node faults first.
 
     Faults are drawn in advance, so those that start after their node was removed never happened and are dropped.
     """
     until = np.append(until_ns, NEVER)[faults["node_row"]]
     order = np.argsort(faults["pod_row"] >= 0, kind="stable")
-    lived = order[(faults["start_ns"] < until)[order]]
+    effective = order[(faults["start_ns"] < until)[order]]
     cut = {**faults, "end_ns": np.minimum(faults["end_ns"], until)}
-    return {name: column[lived] for name, column in cut.items()}
+    return {name: column[effective] for name, column in cut.items()}
 
 
 def autoscaling_frame(world: World, history: History) -> pd.DataFrame:
@@ -161,9 +161,9 @@ def _outcome(world: World, rows: Ints) -> npt.NDArray[np.object_]:
 
 def _names(names: Any, rows: npt.NDArray[Any]) -> npt.NDArray[np.object_]:
     """Return the names of these rows, with None for -1. Each distinct name is built only once."""
-    found, where = np.unique(rows, return_inverse=True)
-    texts = np.array([None if row < 0 else names[row] for row in found.tolist()], dtype=object)
-    return np.asarray(texts[where])
+    unique_rows, inverse = np.unique(rows, return_inverse=True)
+    texts = np.array([None if row < 0 else names[row] for row in unique_rows.tolist()], dtype=object)
+    return np.asarray(texts[inverse])
 
 
 def _seconds(at_ns: Ints) -> npt.NDArray[np.float64]:
@@ -171,7 +171,7 @@ def _seconds(at_ns: Ints) -> npt.NDArray[np.float64]:
     return np.where(at_ns == NEVER, np.nan, at_ns / SECOND_NS)
 
 
-def _percent(part: npt.NDArray[Any], whole: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
+def _percent(part: npt.NDArray[Any], total: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
     share = np.full(np.shape(part), np.nan)
-    np.divide(100.0 * part, whole, out=share, where=np.asarray(whole) > 0)
+    np.divide(100.0 * part, total, out=share, where=np.asarray(total) > 0)
     return share

@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import note_of, time_of
+from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
@@ -21,21 +21,21 @@ if TYPE_CHECKING:
 def timeline(run: Run, ax: Axes | None = None) -> Axes:
     """Plot the number of running and pending pods over time, as means per time bin."""
     frame = run.frames.utilization
-    hours, scale = time_of(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
+    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.0)
     for position, (column, label) in enumerate((("pods_running", "running"), ("pods_pending", "pending"))):
-        ax.stairs(frame[column], hours, baseline=None, label=label, linewidth=1.5, **style.line(position))
+        ax.stairs(frame[column], edges, baseline=None, label=label, linewidth=1.5, **style.line(position))
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.thousands(ax.yaxis)
-    return style.finish(ax, "Running and pending pods", f"Simulated time ({scale})", "Pods", note=note_of(run))
+    return style.finish(ax, "Running and pending pods", f"Simulated time ({scale})", "Pods", note=run_caption(run))
 
 
 def utilization(run: Run, ax: Axes | None = None) -> Axes:
     """Plot requests and usage over time, as a share of the allocatable capacity of ready nodes."""
     frame = run.frames.utilization
-    edges, scale = time_of(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
+    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.2)
     for position, stem in enumerate(_resources(run)):
         name = style.resource_name(stem)
@@ -47,19 +47,19 @@ def utilization(run: Run, ax: Axes | None = None) -> Axes:
     ax.set_ylim(0, max(102.0, ax.get_ylim()[1]))
     ax.margins(x=0.0)
     return style.finish(ax, "Cluster utilization", f"Simulated time ({scale})", "Utilization (% of allocatable)",
-                        note=note_of(run))
+                        note=run_caption(run))
 
 
 def pending(run: Run, ax: Axes | None = None) -> Axes:
     """Plot the complementary cumulative distribution of pod wait times."""
-    waited = np.sort(run.frames.pods["pending_s"].to_numpy())
-    if not len(waited):
+    wait_s = np.sort(run.frames.pods["pending_s"].to_numpy())
+    if not len(wait_s):
         raise InputError("nothing to plot: no pods arrived during the run")
     ax = style.new_axes(ax, 7.6, 4.0)
-    longer = waited[waited > 0]
-    share = 100.0 * np.arange(len(longer), 0, -1) / len(waited)
-    if len(longer):
-        ax.step(longer, share, where="post", color=style.ACCENT, linewidth=1.7, marker="o" if len(longer) == 1 else "")
+    positive_s = wait_s[wait_s > 0]
+    share = 100.0 * np.arange(len(positive_s), 0, -1) / len(wait_s)
+    if len(positive_s):
+        ax.step(positive_s, share, where="post", color=style.ACCENT, linewidth=1.7, marker="o" if len(positive_s) == 1 else "")
         ax.set(xscale="log", yscale="log")
         ax.set_ylim(top=min(ax.get_ylim()[1], 150))
         for axis in (ax.xaxis, ax.yaxis):
@@ -69,8 +69,8 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
         ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes,
                 color=style.FAINT)
         ax.set(xticks=[], yticks=[])
-    none = 100.0 * (1 - len(longer) / len(waited))
-    note = f"{note_of(run)} {100 - none:.1f} % of {len(waited):,} pods had to wait."
+    no_wait_percent = 100.0 * (1 - len(positive_s) / len(wait_s))
+    note = f"{run_caption(run)} {100 - no_wait_percent:.1f} % of {len(wait_s):,} pods had to wait."
     return style.finish(ax, "Pod wait time distribution", "Wait time t (s)", "Pods that waited ≥ t (%)", note=note)
 
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _DAY_S = 86_400
 
 
-def time_of(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
+def scale_time_axis(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
     """Return the bin edges in a display unit that suits the run's length, and the name of that unit."""
     edges = np.append(start_ns, end_ns[-1]) / SECOND_NS
     for unit, size in (("days", _DAY_S), ("hours", 3600), ("minutes", 60)):
@@ -24,7 +24,7 @@ def time_of(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
     return edges, "s"
 
 
-def note_of(run: Run) -> str:
+def run_caption(run: Run) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
     setup = run.simulation
     return f"{setup.policy.name}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {setup.seed}."

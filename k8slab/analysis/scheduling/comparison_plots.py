@@ -62,17 +62,17 @@ def allocation_curve(
     column = _curve_column(curves, resource)
     name = column.removesuffix(_ALLOCATED)
     by_point = curves.groupby(["policy", "arrived_percent"], sort=False)[column].agg(["mean", "min", "max"])
-    start = 0.0 if full else _where_they_part(curves, column)
+    start = 0.0 if full else _divergence_point(curves, column)
     ax = style.new_axes(ax, 8.0, 4.4)
     ends: dict[str, tuple[float, Any]] = {}
     for position, policy in enumerate(curves["policy"].unique()):
         points = by_point.loc[policy]
         points = points[points.index >= start]
         ax.fill_between(points.index, points["min"], points["max"], color=style.color(position), alpha=0.13, lw=0)
-        (drawn,) = ax.plot(points.index, points["mean"], linewidth=1.7, label=policy, **style.line(position),
+        (line,) = ax.plot(points.index, points["mean"], linewidth=1.7, label=policy, **style.line(position),
                            **style.marks(position, len(points)))
-        ends[policy] = float(points["mean"].iloc[-1]), drawn
-    handles = [drawn for _, drawn in sorted(ends.values(), key=lambda end: -end[0])]
+        ends[policy] = float(points["mean"].iloc[-1]), line
+    handles = [line for _, line in sorted(ends.values(), key=lambda end: -end[0])]
     demand = _curve_column(curves, None if isinstance(comparison, pd.DataFrame) else comparison.dominant)
     if column == demand:
         handles += _draw_diagonal(ax, points.index, curves[column].iloc[0])
@@ -93,24 +93,24 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
     """
     curves = comparison.curves
     column = _curve_column(curves, comparison.dominant)
-    shown = curves[curves["arrived_percent"] >= _where_they_part(curves, column)]
+    shown = curves[curves["arrived_percent"] >= _divergence_point(curves, column)]
     runs = shown.groupby(["policy", "arrived_percent"])[column].agg(["mean", "min", "max"])
     order = runs["mean"].groupby("policy").last().sort_values(ascending=False, kind="stable").index
     figure, name = ax.figure, style.resource_name(comparison.dominant)
     ax.remove()
     rows = -(-len(order) // _PANELS)
     panels = figure.subplots(rows, _PANELS, sharex=True, sharey=True, squeeze=False)
-    for place, policy in zip(panels.flat, order, strict=False):
+    for panel, policy in zip(panels.flat, order, strict=False):
         for other in order:
-            place.plot(runs.loc[other].index, runs.loc[other]["mean"], color="#d0d0d0", linewidth=0.8)
-        own = runs.loc[policy]
-        _draw_diagonal(place, own.index, curves[column].iloc[0])
-        place.fill_between(own.index, own["min"], own["max"], color=style.ACCENT, alpha=0.25, lw=0)
-        place.plot(own.index, own["mean"], color=style.ACCENT, linewidth=2.0)
-        style.finish(place, policy, "", "", note=f"final: {own['mean'].iloc[-1]:.1f} %")
-        place.title.set_fontsize(10)
-    for place in panels.flat[len(order) :]:
-        place.set_axis_off()
+            panel.plot(runs.loc[other].index, runs.loc[other]["mean"], color="#d0d0d0", linewidth=0.8)
+        curve = runs.loc[policy]
+        _draw_diagonal(panel, curve.index, curves[column].iloc[0])
+        panel.fill_between(curve.index, curve["min"], curve["max"], color=style.ACCENT, alpha=0.25, lw=0)
+        panel.plot(curve.index, curve["mean"], color=style.ACCENT, linewidth=2.0)
+        style.finish(panel, policy, "", "", note=f"final: {curve['mean'].iloc[-1]:.1f} %")
+        panel.title.set_fontsize(10)
+    for panel in panels.flat[len(order) :]:
+        panel.set_axis_off()
     figure.supxlabel(_ARRIVED, fontsize=10, color=style.INK)
     y = style.sentence(f"{name} allocated (% of allocatable)")
     style.show_literally(figure.supylabel(y, fontsize=10, color=style.INK))
@@ -210,14 +210,14 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
         If the summary has no stranded capacity metric.
     """
     summary = comparison if isinstance(comparison, pd.DataFrame) else comparison.summary()
-    found = summary[summary["metric"].str.match(r"stranded_.*_percent$")]
-    if len(found) == 0:
+    stranded = summary[summary["metric"].str.match(r"stranded_.*_percent$")]
+    if len(stranded) == 0:
         raise InputError("the summary has no stranded_<resource>_percent metric")
-    metrics = list(found["metric"].unique())
-    policies = list(found.groupby("policy", sort=False)["mean"].mean().sort_values(kind="stable").index)
+    metrics = list(stranded["metric"].unique())
+    policies = list(stranded.groupby("policy", sort=False)["mean"].mean().sort_values(kind="stable").index)
     ax = style.new_axes(ax, 8.0, 1.5 + 0.42 * len(policies))
     for position, metric in enumerate(metrics):
-        rows = found[found["metric"] == metric].set_index("policy").loc[policies]
+        rows = stranded[stranded["metric"] == metric].set_index("policy").loc[policies]
         y = np.arange(len(policies)) + 0.14 * (position - (len(metrics) - 1) / 2)
         ax.hlines(y, rows["low"], rows["high"], color=style.color(position), linewidth=2.5, alpha=0.45)
         label = style.resource_name(metric.removeprefix("stranded_").removesuffix("_percent"))
@@ -225,7 +225,7 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
                 markersize=6.5, label=label)
     ax.set_yticks(range(len(policies)), policies)
     # With one seed, the interval bounds are NaN, which max() would propagate.
-    top = np.nanmax([found["high"].max(), found["mean"].max(), 0.1])
+    top = np.nanmax([stranded["high"].max(), stranded["mean"].max(), 0.1])
     ax.set(ylim=(len(policies) - 0.4, -0.6), xlim=(-0.02 * top, 1.04 * top))
     style.legend(ax, "resource")
     x = "Stranded capacity (% of allocatable)"
@@ -259,26 +259,26 @@ def _better(metric: str) -> str:
 
 def _curve_column(curves: pd.DataFrame, resource: str | None) -> str:
     if resource is None:
-        return _tight(curves)
+        return _dominant_column(curves)
     column = percent_column(resource, "allocated")
     if column not in curves:
-        raise UnknownName("resource", resource, [name.removesuffix(_ALLOCATED) for name in _allocated(curves)])
+        raise UnknownName("resource", resource, [name.removesuffix(_ALLOCATED) for name in _allocated_columns(curves)])
     return column
 
 
-def _tight(curves: pd.DataFrame) -> str:
+def _dominant_column(curves: pd.DataFrame) -> str:
     """Return the column of the resource with the highest final allocation, in which demand is measured."""
-    columns = _allocated(curves)
+    columns = _allocated_columns(curves)
     if not columns:
         raise InputError(f"the curves have no <resource>{_ALLOCATED} column")
     return str(curves[columns].max().idxmax())
 
 
-def _allocated(curves: pd.DataFrame) -> list[str]:
+def _allocated_columns(curves: pd.DataFrame) -> list[str]:
     return [str(name) for name in curves.columns if str(name).endswith(_ALLOCATED)]
 
 
-def _where_they_part(curves: pd.DataFrame, column: str) -> float:
+def _divergence_point(curves: pd.DataFrame, column: str) -> float:
     """Return the first demand at which the spread over policies and seeds reaches 40 % of its maximum.
 
     Returns 0 if the spread never exceeds half a percentage point.

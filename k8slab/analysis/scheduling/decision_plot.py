@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.explanation import Explanation
 
 _SUFFIX: Final = ":weighted"
-_LOOKS: Final[tuple[dict[str, Any], ...]] = (
+_BAR_STYLES: Final[tuple[dict[str, Any], ...]] = (
     {"color": style.ACCENT},
     {"facecolor": "white", "edgecolor": style.SECOND, "hatch": "/////"},
 )
@@ -41,7 +41,7 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     """
     frame = explanation.frame.set_index("node")
     if explanation.chosen is None or np.isnan(frame.loc[explanation.chosen, "total"]):
-        return _refusals(explanation, ax)
+        return _plot_rejections(explanation, ax)
     nodes = [node for node in (explanation.chosen, explanation.runner_up) if node is not None]
     weighted = frame.loc[nodes].filter(regex=f"{_SUFFIX}$")
     weighted = weighted.loc[:, (weighted.fillna(0.0) != 0.0).any()]
@@ -54,17 +54,17 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     ax = style.new_axes(ax, 8.4 + 0.08 * max(names - 24, 0), 1.7 + 0.62 * (len(plugins) + 1))
     ends = np.cumsum(parts, axis=1)
     low, high = float(min(0.0, (ends - parts).min(initial=0.0), ends.min(initial=0.0))), float(ends.max(initial=1.0))
-    for which, node in enumerate(nodes):
-        role = "runner-up" if which else "chosen"
-        _steps(ax, which, parts[which], float(totals[which]), f"{node} ({role})", len(nodes))
+    for rank, node in enumerate(nodes):
+        role = "runner-up" if rank else "chosen"
+        _draw_bars(ax, rank, parts[rank], float(totals[rank]), f"{node} ({role})", len(nodes))
     if len(nodes) == 2:
-        _leads(ax, [*(parts[0] - parts[1]), totals[0] - totals[1]])
+        _draw_leads(ax, [*(parts[0] - parts[1]), totals[0] - totals[1]])
     ax.axvline(0.0, color="#bdbdbd", linewidth=0.8)
     if plugins:
         ax.axhline(len(plugins) - 0.5, color="#bdbdbd", linewidth=0.8)
     ax.set_yticks(range(len(plugins) + 1), [*plugins, "total"])
-    room = 0.28 if len(nodes) == 2 else 0.12
-    ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + room * (high - low)))
+    margin = 0.28 if len(nodes) == 2 else 0.12
+    ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + margin * (high - low)))
     style.legend(ax)
     style.finish(ax, f"Node scores for {explanation.pod}", "Weighted score (points)", "",
                  note=_outcome(explanation, totals, len(plugins)), grid="x")
@@ -73,14 +73,14 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     return ax
 
 
-def _steps(ax: Axes, which: int, parts: Floats, total: float, label: str, nodes: int) -> None:
+def _draw_bars(ax: Axes, rank: int, parts: Floats, total: float, label: str, nodes: int) -> None:
     """Draw one node's scores as consecutive bars, followed by its total."""
     height = 0.36 if nodes == 2 else 0.5
-    y = np.arange(len(parts) + 1) + (0.2 * (2 * which - 1) if nodes == 2 else 0.0)
+    y = np.arange(len(parts) + 1) + (0.2 * (2 * rank - 1) if nodes == 2 else 0.0)
     ends = np.cumsum(parts)
     left, width = np.append(ends - parts, 0.0), np.append(parts, total)
-    ax.barh(y, width, height, left=left, linewidth=1.0, label=label, **_LOOKS[which])
-    edge = style.SECOND if which else style.ACCENT
+    ax.barh(y, width, height, left=left, linewidth=1.0, label=label, **_BAR_STYLES[rank])
+    edge = style.SECOND if rank else style.ACCENT
     ax.vlines(ends, y[:-1], y[1:], color=edge, linewidth=0.9, linestyle=(0, (2, 2)), zorder=0.9)
     for height_at, start, value in zip(y, left, width, strict=True):
         ax.annotate(f"{value:,g}", (max(start, start + value), height_at), (4, 0), textcoords="offset points",
@@ -88,7 +88,7 @@ def _steps(ax: Axes, which: int, parts: Floats, total: float, label: str, nodes:
                     bbox={"facecolor": "white", "edgecolor": "none", "pad": 0.6})
 
 
-def _leads(ax: Axes, leads: list[float]) -> None:
+def _draw_leads(ax: Axes, leads: list[float]) -> None:
     """Write the chosen node's lead in a column on the right."""
     ax.annotate("lead", (1, 1), (-4, -2), xycoords="axes fraction", textcoords="offset points", fontsize=9,
                 color=style.FAINT, ha="right", va="top")
@@ -109,10 +109,10 @@ def _outcome(explanation: Explanation, totals: Floats, plugins: int) -> str:
     return f"The chosen node leads the runner-up by {lead:,g} point{'' if lead == 1 else 's'}."
 
 
-def _refusals(explanation: Explanation, ax: Axes | None) -> Axes:
+def _plot_rejections(explanation: Explanation, ax: Axes | None) -> Axes:
     """Plot the number of rejected nodes per reason. A node can have several reasons."""
-    told = explanation.frame["reason"].dropna()
-    counts = Counter(reason for text in told for reason in str(text).split(", "))
+    messages = explanation.frame["reason"].dropna()
+    counts = Counter(reason for text in messages for reason in str(text).split(", "))
     reasons = counts.most_common(8)
     ax = style.new_axes(ax, 7.2, 1.6 + 0.4 * len(reasons))
     y = np.arange(len(reasons))
@@ -121,8 +121,8 @@ def _refusals(explanation: Explanation, ax: Axes | None) -> Axes:
     ax.set_yticks(y, [reason for reason, _ in reasons])
     ax.set_ylim(len(reasons) - 0.4, -0.6)
     ax.margins(x=0.1)
-    found = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
-    style.finish(ax, f"{explanation.pod} {found}", f"Rejected nodes (of {len(explanation.frame):,})", "",
+    outcome = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
+    style.finish(ax, f"{explanation.pod} {outcome}", f"Rejected nodes (of {len(explanation.frame):,})", "",
                  note="A node can be rejected for several reasons.", grid="x")
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)

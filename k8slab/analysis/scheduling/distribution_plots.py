@@ -88,35 +88,35 @@ Title = tuple[str, str]  # (suffix of the plot title, legend title)
 
 
 def _lines(
-    placements: Placements, resource: str | None, frame_of: Callable[..., pd.DataFrame], what: str
+    placements: Placements, resource: str | None, frame_of: Callable[..., pd.DataFrame], measure: str
 ) -> tuple[Title, dict[str, Floats]]:
     """Return the titles, and the sorted values of each line by label."""
-    several = _named(placements)
-    if several is None:
+    by_label = _by_label(placements)
+    if by_label is None:
         placement = cast("Placement", placements)
         frame = frame_of(placement)
-        names = _resources(placement) if resource is None else [_known(placement, resource)]
-        lines = {style.resource_name(name): _sorted(frame, percent_column(name, what)) for name in names}
+        names = _resources(placement) if resource is None else [_check_resource(placement, resource)]
+        lines = {style.resource_name(name): _sorted(frame, percent_column(name, measure)) for name in names}
         return ("", "resource"), {name: values for name, values in lines.items() if len(values)}
-    first = next(iter(several.values()), None)
+    first = next(iter(by_label.values()), None)
     if first is None:
         raise InputError("nothing to plot: expected at least one placement")
-    chosen = _fullest(first) if resource is None else _known(first, resource)
-    lines = {name: _sorted(frame_of(one), percent_column(chosen, what)) for name, one in several.items()}
+    chosen = _fullest(first) if resource is None else _check_resource(first, resource)
+    lines = {name: _sorted(frame_of(item), percent_column(chosen, measure)) for name, item in by_label.items()}
     return (f": {style.resource_name(chosen)}", "placement"), lines
 
 
-def _named(placements: Placements) -> dict[str, Placement] | None:
+def _by_label(placements: Placements) -> dict[str, Placement] | None:
     """Return the placements by label, or None for a single placement."""
     if isinstance(placements, Mapping):
         return dict(placements)
     if not isinstance(placements, Iterable):
         return None
-    found: dict[str, Placement] = {}
+    by_label: dict[str, Placement] = {}
     for placement in placements:
         name = placement.policy.name
-        found[name if name not in found else f"{name}, seed {placement.seed}"] = placement
-    return found
+        by_label[name if name not in by_label else f"{name}, seed {placement.seed}"] = placement
+    return by_label
 
 
 def _resources(placement: Placement) -> list[str]:
@@ -124,7 +124,7 @@ def _resources(placement: Placement) -> list[str]:
     return [name for name in schema.names if name != PODS]
 
 
-def _known(placement: Placement, resource: str) -> str:
+def _check_resource(placement: Placement, resource: str) -> str:
     names = _resources(placement)
     if resource not in names:
         raise UnknownName("resource", resource, names)

@@ -37,7 +37,7 @@ def label_of(metric: str) -> str:
 def shown_metrics(comparison: Comparison) -> list[str]:
     """The metrics of the main table, starting with the headline metric."""
     available = comparison.metrics
-    wanted = [
+    preferred = [
         comparison.headline,
         "placed",
         "idle_node_capacity_percent",
@@ -47,7 +47,7 @@ def shown_metrics(comparison: Comparison) -> list[str]:
         f"stranded_{stem_of(comparison.dominant)}_percent",
         "imbalance_percent",
     ]
-    return [metric for metric in dict.fromkeys(wanted) if metric in available]
+    return [metric for metric in dict.fromkeys(preferred) if metric in available]
 
 
 def number(metric: str, value: float, signed: bool = False) -> str:

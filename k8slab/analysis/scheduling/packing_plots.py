@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 # Request size is ordinal, so use one hue from light to dark, which is also colorblind-safe.
 _SHADES: Final = ("#c6dbef", "#85b9dc", "#3f8ac2", "#0b559f")
-_FOREIGN, _FREE, _STRANDED, _EDGE, _MISSING = "#9a9a9a", "#f3f3f3", style.SECOND, "#8a8a8a", "#cccccc"
+_UNATTRIBUTED, _FREE, _STRANDED, _EDGE, _MISSING = "#9a9a9a", "#f3f3f3", style.SECOND, "#8a8a8a", "#cccccc"
 _WIDTH: Final = 0.86
 _COLUMNS: Final = 160  # maximum heatmap columns that are distinguishable on a page
 
@@ -84,29 +84,29 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
     bars = _bars(placement, nodes, resource)
     unit = style.for_people(resource)[1]
     ax = style.new_axes(ax, 9.0, 4.2)
-    place = np.arange(len(bars.rows))
-    ax.bar(place, bars.allocatable, _WIDTH, color=_FREE)
-    ax.bar(place, bars.stranded, _WIDTH, bottom=bars.allocatable - bars.stranded, facecolor="white",
+    positions = np.arange(len(bars.rows))
+    ax.bar(positions, bars.allocatable, _WIDTH, color=_FREE)
+    ax.bar(positions, bars.stranded, _WIDTH, bottom=bars.allocatable - bars.stranded, facecolor="white",
            edgecolor=_STRANDED, hatch="/////", linewidth=0.0)
-    ax.bar(place, bars.foreign, _WIDTH, color=_FOREIGN)
+    ax.bar(positions, bars.foreign, _WIDTH, color=_UNATTRIBUTED)
     _draw_blocks(ax, bars)
-    ax.bar(place, bars.allocatable, _WIDTH, facecolor="none", edgecolor=_EDGE, linewidth=0.7)
+    ax.bar(positions, bars.allocatable, _WIDTH, facecolor="none", edgecolor=_EDGE, linewidth=0.7)
 
     sizes = zip(_shades(bars.limits), _size_texts(bars.limits), strict=True)
     handles = [Patch(facecolor=shade, label=text) for shade, text in sizes]
-    handles += [Patch(facecolor=_FOREIGN, label="unattributed")] if bars.foreign.any() else []
+    handles += [Patch(facecolor=_UNATTRIBUTED, label="unattributed")] if bars.foreign.any() else []
     handles += [Patch(facecolor=_FREE, edgecolor=_EDGE, linewidth=0.7, label="free, usable"),
                 Patch(facecolor="white", edgecolor=_STRANDED, hatch="/////", linewidth=0.0, label="free, stranded")]
     style.legend(ax, f"pod request ({unit})", handles)
     top = max(bars.allocatable.max(), (bars.bottom + bars.height).max(initial=0.0))
-    ax.set(xlim=(-0.8, len(place) - 0.2), ylim=(0, 1.03 * top))
+    ax.set(xlim=(-0.8, len(positions) - 0.2), ylim=(0, 1.03 * top))
     _name_nodes(ax, placement, bars.rows)
     count = len(placement.cluster)
-    which = f"{count:,} nodes" if count == len(place) else f"{len(place):,} of {count:,} nodes"
+    nodes_text = f"{count:,} nodes" if count == len(positions) else f"{len(positions):,} of {count:,} nodes"
     note = f"Whole cluster: {bars.percent[0]:.1f} % allocated, {bars.percent[1]:.1f} % stranded."
     title = style.sentence(f"{style.resource_name(resource)} allocation per node")
     y = style.sentence(style.amount_label(resource))
-    return style.finish(ax, title, f"{which}, fullest first", y, note=note, grid="y")
+    return style.finish(ax, title, f"{nodes_text}, fullest first", y, note=note, grid="y")
 
 
 def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
@@ -129,8 +129,8 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     """
     frame = utilization(placement)
     schema = placement.cluster.schema.union(placement.workload.schema)
-    whole = _whole_percent(placement, schema)
-    names = [name for name in schema.names if name != PODS and not np.isnan(whole[name])]
+    cluster_percent = _cluster_percent(placement, schema)
+    names = [name for name in schema.names if name != PODS and not np.isnan(cluster_percent[name])]
     columns = min(len(frame), _COLUMNS)
     percent = frame[[percent_column(name, "utilization") for name in names]]
     ranked = percent.mean(axis="columns").sort_values(ascending=False, kind="stable", na_position="last").index
@@ -146,13 +146,13 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     bar.outline.set_visible(False)
     for row, name in enumerate(names):
         ax.axhline(row, color="white", linewidth=3)
-        ax.annotate(f"{whole[name]:.1f} %", (1, row + 0.5), (6, 0), xycoords=("axes fraction", "data"),
+        ax.annotate(f"{cluster_percent[name]:.1f} %", (1, row + 0.5), (6, 0), xycoords=("axes fraction", "data"),
                     textcoords="offset points", va="center", fontsize=9, color=style.INK, annotation_clip=False)
     ax.set_yticks(np.arange(len(names)) + 0.5, [style.resource_name(name) for name in names])
     ax.invert_yaxis()
-    each = -(-len(frame) // columns)
-    columns_are = f" Each column averages up to {each:,} nodes." if each > 1 else ""
-    note = f"Cluster totals are on the right.{columns_are}"
+    nodes_per_column = -(-len(frame) // columns)
+    bin_note = f" Each column averages up to {nodes_per_column:,} nodes." if nodes_per_column > 1 else ""
+    note = f"Cluster totals are on the right.{bin_note}"
     style.finish(ax, "Node utilization", "Nodes, fullest first", "", note=note, grid="none")
     ax.spines[["left", "bottom"]].set_visible(False)
     style.whole_ticks(ax.xaxis)
@@ -171,26 +171,26 @@ def _bars(placement: Placement, nodes: int, resource: str) -> _Bars:
         raise InputError(f"nodes={nodes}; expected at least 1")
     r = cluster.schema.index(resource)
     requested, allocatable = node_usage(placement), cluster.allocatable
-    rows = _spread_out(requested[r], allocatable[r], nodes)
+    rows = _sample_nodes(requested[r], allocatable[r], nodes)
     if len(rows) == 0:
         raise InputError(f"nothing to plot: no node has any {resource}")
-    lost = stranded_amounts(requested, allocatable, workload.requests.sum(axis=0))[r]
+    stranded = stranded_amounts(requested, allocatable, workload.requests.sum(axis=0))[r]
     requests, node_row, _ = all_pods(cluster, workload, placement, "namespace")
     scale = style.for_people(resource)[0]
     foreign = cluster.foreign[r, rows] / scale
     x, height = _blocks(requests[:, r] / scale, node_row, rows, len(cluster))
     total = allocatable[r].sum()
     return _Bars(
-        rows, allocatable[r, rows] / scale, foreign, lost[rows] / scale, x.astype(np.float64),
+        rows, allocatable[r, rows] / scale, foreign, stranded[rows] / scale, x.astype(np.float64),
         foreign[x] + _stacked(x, height), height, _size_limits(requests[:, r] / scale),
-        (100.0 * requested[r].sum() / total, 100.0 * lost.sum() / total),
+        (100.0 * requested[r].sum() / total, 100.0 * stranded.sum() / total),
     )
 
 
-def _spread_out(requested: Ints, allocatable: Ints, count: int) -> Ints:
+def _sample_nodes(requested: Ints, allocatable: Ints, count: int) -> Ints:
     """Return up to `count` node rows, sampled evenly in order of decreasing utilization."""
-    has = np.flatnonzero(allocatable > 0)
-    ranked = has[np.argsort(-requested[has] / allocatable[has], kind="stable")]
+    eligible = np.flatnonzero(allocatable > 0)
+    ranked = eligible[np.argsort(-requested[eligible] / allocatable[eligible], kind="stable")]
     if len(ranked) <= count:
         return ranked
     return ranked[np.linspace(0, len(ranked) - 1, count).round().astype(np.int64)]
@@ -201,8 +201,8 @@ def _blocks(amount: Floats, node_row: npt.NDArray[np.int32], rows: Ints, nodes: 
     position = np.full(nodes + 1, -1, dtype=np.int64)
     position[rows] = np.arange(len(rows))
     x = position[node_row]  # unplaced pods (-1) read the extra last entry, which is -1
-    here = np.flatnonzero((x >= 0) & (amount > 0))
-    order = here[np.lexsort((-amount[here], x[here]))]
+    shown = np.flatnonzero((x >= 0) & (amount > 0))
+    order = shown[np.lexsort((-amount[shown], x[shown]))]
     return x[order], amount[order]
 
 
@@ -261,12 +261,12 @@ def _name_nodes(ax: Axes, placement: Placement, rows: Ints) -> None:
 # Heatmap data
 
 
-def _whole_percent(placement: Placement, schema: ResourceSchema) -> dict[str, float]:
+def _cluster_percent(placement: Placement, schema: ResourceSchema) -> dict[str, float]:
     requested = node_usage(placement).sum(axis=1)
     allocatable = in_one_schema(placement)[0].totals()
     return {
-        name: 100.0 * used / has if has else float("nan")
-        for name, used, has in zip(schema.names, requested.tolist(), allocatable.tolist(), strict=True)
+        name: 100.0 * used / capacity if capacity else float("nan")
+        for name, used, capacity in zip(schema.names, requested.tolist(), allocatable.tolist(), strict=True)
     }
 
 

@@ -6,78 +6,78 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.policies.engine.stepwise import take_off
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.engine.stepwise import apply_eviction
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 
-class Retrace:
+class PlacementReplay:
     """Replays a placement on a snapshot. Calls must use nondecreasing arrival numbers.
 
     `snapshot` must be in the initial state and hold the workload's pods in workload order.
     """
 
-    def __init__(self, placement: Placement, snapshot: Snapshot) -> None:
+    def __init__(self, placement: Placement, snapshot: SchedulingSnapshot) -> None:
         self.snapshot = snapshot
         self._placement = placement
-        leave = np.full(len(placement), -1) if placement.departures is None else placement.departures
+        departure = np.full(len(placement), -1) if placement.departures is None else placement.departures
         # A pod that was preempted before its departure has no node to leave.
-        leaving = np.flatnonzero((leave >= 0) & (placement.node_rows >= 0))
-        self._leaving = leaving[np.argsort(leave[leaving], kind="stable")]
-        self._leave_at = leave[self._leaving]
-        self._came = self._left = self._gone = self._given_up = 0
+        departing = np.flatnonzero((departure >= 0) & (placement.node_rows >= 0))
+        self._departing = departing[np.argsort(departure[departing], kind="stable")]
+        self._departure_at = departure[self._departing]
+        self._arrived = self._departed = self._evicted = self._abandoned = 0
 
-    def before(self, number: int) -> Snapshot:
+    def before(self, number: int) -> SchedulingSnapshot:
         """Return the snapshot just before the arrival with this number is scheduled."""
         while True:
-            self._come(min(number, self._next_to_change()))
-            self._see_off()
-            if self._came == number:
+            self._apply_arrivals(min(number, self._next_event()))
+            self._apply_departures()
+            if self._arrived == number:
                 return self.snapshot
-            self._make_room()
+            self._apply_preemptions()
 
-    def after(self, number: int) -> Snapshot:
+    def after(self, number: int) -> SchedulingSnapshot:
         """Return the snapshot just after the arrival with this number was placed or found unschedulable."""
         self.before(number)
-        self._make_room()
-        self._come(number + 1)
+        self._apply_preemptions()
+        self._apply_arrivals(number + 1)
         return self.snapshot
 
-    def _next_to_change(self) -> int:
+    def _next_event(self) -> int:
         """Return the number of the next arrival with a departure, a preemption or an abandoned nomination."""
-        evictions, given_up, last = self._placement.evictions, self._placement.given_up, len(self._placement)
-        leave = int(self._leave_at[self._left]) if self._left < len(self._leaving) else last
+        evictions, abandoned, last = self._placement.evictions, self._placement.given_up, len(self._placement)
+        departure = int(self._departure_at[self._departed]) if self._departed < len(self._departing) else last
         return min(
-            leave,
-            evictions[self._gone].by if self._gone < len(evictions) else last,
-            given_up[self._given_up] if self._given_up < len(given_up) else last,
+            departure,
+            evictions[self._evicted].by if self._evicted < len(evictions) else last,
+            abandoned[self._abandoned] if self._abandoned < len(abandoned) else last,
         )
 
-    def _come(self, stop: int) -> None:
+    def _apply_arrivals(self, stop: int) -> None:
         """Apply the arrivals before `stop` in one batch. No pod may depart in that range."""
-        arrived = self._placement.arrival[self._came : stop]
+        arrived = self._placement.arrival[self._arrived : stop]
         node_rows = self._placement.first_rows[arrived]
         if (node_rows >= 0).any():
             self.snapshot.assume_all(arrived[node_rows >= 0], node_rows[node_rows >= 0])
-        self._came = stop
+        self._arrived = stop
 
-    def _see_off(self) -> None:
+    def _apply_departures(self) -> None:
         """Remove the pods that depart before the next arrival."""
-        stop = int(np.searchsorted(self._leave_at, self._came, side="right"))
-        for pod in self._leaving[self._left : stop].tolist():
+        stop = int(np.searchsorted(self._departure_at, self._arrived, side="right"))
+        for pod in self._departing[self._departed : stop].tolist():
             self.snapshot.forget(pod, int(self._placement.node_rows[pod]))
-        self._left = stop
+        self._departed = stop
 
-    def _make_room(self) -> None:
+    def _apply_preemptions(self) -> None:
         """Evict the victims of the next arrival, and clear its nomination if it was abandoned."""
         placement, snapshot = self._placement, self.snapshot
-        while self._gone < len(placement.evictions) and placement.evictions[self._gone].by == self._came:
-            eviction = placement.evictions[self._gone]
-            take_off(snapshot, eviction)
-            snapshot.withdraw(eviction.node_row, int(snapshot.pods.priority[placement.arrival[eviction.by]]))
-            self._gone += 1
-        if self._came in placement.given_up[self._given_up : self._given_up + 1]:
-            snapshot.end_promises(placement.arrival[[self._came]])
-            self._given_up += 1
+        while self._evicted < len(placement.evictions) and placement.evictions[self._evicted].by == self._arrived:
+            eviction = placement.evictions[self._evicted]
+            apply_eviction(snapshot, eviction)
+            snapshot.clear_lower_nominations(eviction.node_row, int(snapshot.pods.priority[placement.arrival[eviction.by]]))
+            self._evicted += 1
+        if self._arrived in placement.given_up[self._abandoned : self._abandoned + 1]:
+            snapshot.clear_nominations(placement.arrival[[self._arrived]])
+            self._abandoned += 1

@@ -59,20 +59,20 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
 def _title(comparison: Comparison) -> str:
     names = [policy.name for policy in comparison.policies]
-    who = joined(names) if len(names) <= 3 else f"{len(names)} scheduling policies"
-    return f"{who} on {counted(len(comparison.cluster), 'node')} and {counted(len(comparison.workload), 'pod')}"
+    subject = joined(names) if len(names) <= 3 else f"{len(names)} scheduling policies"
+    return f"{subject} on {counted(len(comparison.cluster), 'node')} and {counted(len(comparison.workload), 'pod')}"
 
 
 def _facts(comparison: Comparison) -> list[tuple[str, str]]:
     cluster, workload = comparison.cluster, comparison.workload
-    asked = comparison.curves["arrived_percent"].max()
+    demand = comparison.curves["arrived_percent"].max()
     return [
         ("nodes", f"{len(cluster):,}"),
         ("pods", f"{len(workload):,}"),
         ("policies", f"{len(comparison.policies)}"),
         ("seeds", f"{len(comparison.seeds)}"),
         ("runs", f"{len(comparison.frame):,}"),
-        (f"{style.resource_name(comparison.dominant)} demand / capacity", f"{asked:.1f} %"),
+        (f"{style.resource_name(comparison.dominant)} demand / capacity", f"{demand:.1f} %"),
     ]
 
 
@@ -146,11 +146,11 @@ def _policy(policy: Any) -> dict[str, str]:
 
 def _glossary(metrics: Sequence[str]) -> list[tuple[str, str]]:
     """The definitions of the shown metrics, from FRAMES."""
-    found: dict[str, list[str]] = {}
+    labels_by_meaning: dict[str, list[str]] = {}
     for metric in metrics:
         column = next(column for column in FRAMES["comparison.frame"] if column.matches(metric))
-        found.setdefault(column.meaning, []).append(label_of(metric))
-    return [("; ".join(labels), style.sentence(meaning) + ".") for meaning, labels in found.items()]
+        labels_by_meaning.setdefault(column.meaning, []).append(label_of(metric))
+    return [("; ".join(labels), style.sentence(meaning) + ".") for meaning, labels in labels_by_meaning.items()]
 
 
 def _inputs(manifest: dict[str, Any]) -> list[dict[str, Any]]:

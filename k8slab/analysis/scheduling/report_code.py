@@ -61,12 +61,12 @@ def _compare_call(comparison: Comparison) -> str:
 
 
 def _recipe(comparison: Comparison) -> str:
-    if all(what.source.startswith("openb, embedded") for what in (comparison.cluster, comparison.workload)):
+    if all(dataset.source.startswith("openb, embedded") for dataset in (comparison.cluster, comparison.workload)):
         return "cluster, workload = k8slab.datasets.openb()"
     return f"cluster = {_origin(comparison.cluster, 'Cluster')}\nworkload = {_origin(comparison.workload, 'Workload')}"
 
 
-def _origin(what: Any, kind: str) -> str:
-    if what.source.startswith(f"{kind}.synthetic("):
-        return f"k8slab.{what.source}"
-    return f'k8slab.{kind}.load("{kind.lower()}.csv")    # {what.source.partition(chr(10))[0]}'
+def _origin(dataset: Any, kind: str) -> str:
+    if dataset.source.startswith(f"{kind}.synthetic("):
+        return f"k8slab.{dataset.source}"
+    return f'k8slab.{kind}.load("{kind.lower()}.csv")    # {dataset.source.partition(chr(10))[0]}'

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis import plots, style
-from k8slab.analysis.page import Draw, picture
+from k8slab.analysis.page import Draw, embed_plot
 from k8slab.analysis.scheduling.comparison_plots import allocation_panels, unscheduled_demand
 from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.units import joined
@@ -30,9 +30,9 @@ def _final_state(comparison: Comparison) -> dict[str, Any]:
         "title": "Final state",
         "text": "Stranded capacity is free but unusable, because its node lacks another resource that pods need.",
         "figures": [
-            picture(lambda ax: plots.policy_comparison(comparison, ax=ax), 1.5 + 0.33 * rows,
+            embed_plot(lambda ax: plots.policy_comparison(comparison, ax=ax), 1.5 + 0.33 * rows,
                     f"{label_of(comparison.headline)} by policy, with confidence intervals"),
-            picture(lambda ax: plots.stranding_comparison(comparison, ax=ax), 1.5 + 0.36 * rows,
+            embed_plot(lambda ax: plots.stranding_comparison(comparison, ax=ax), 1.5 + 0.36 * rows,
                     "Stranded capacity by policy and resource, with confidence intervals"),
         ],
     }
@@ -46,8 +46,8 @@ def _arrivals(comparison: Comparison) -> dict[str, Any]:
         "the dotted diagonal while it places every pod, and falls below it when pods become unschedulable. Bands show "
         "the range over the seeds.",
         "figures": [
-            picture(*_allocation(comparison), f"{name} allocated by each policy against arrived demand"),
-            picture(partial(unscheduled_demand, comparison), 4.6, f"Unscheduled {name} demand by policy"),
+            embed_plot(*_allocation(comparison), f"{name} allocated by each policy against arrived demand"),
+            embed_plot(partial(unscheduled_demand, comparison), 4.6, f"Unscheduled {name} demand by policy"),
         ],
     }
 
@@ -63,7 +63,7 @@ def _allocation(comparison: Comparison) -> tuple[Draw, float]:
 def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
     name = style.resource_name(resource)
     packings = [
-        picture(partial(plots.packing, placement, 60, resource), 3.9, f"{name} allocation per node: {title}", title)
+        embed_plot(partial(plots.packing, placement, 60, resource), 3.9, f"{name} allocation per node: {title}", title)
         for title, placement in examples.items()
     ]
     seed = next(iter(examples.values())).seed
@@ -72,9 +72,9 @@ def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
         "text": f"Shown: {joined(list(examples))}, for seed {seed}. Each bar is a node, and each block is a pod.",
         "figures": [
             *packings,
-            picture(partial(plots.utilization_distribution, examples, resource), 3.6,
+            embed_plot(partial(plots.utilization_distribution, examples, resource), 3.6,
                     f"Distribution of {name} utilization over the nodes"),
-            picture(partial(plots.stranding_distribution, examples, resource), 3.6,
+            embed_plot(partial(plots.stranding_distribution, examples, resource), 3.6,
                     f"Distribution of stranded {name} over the nodes"),
         ],
     }

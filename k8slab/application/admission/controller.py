@@ -17,7 +17,7 @@ from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_re
 from k8slab.domain.admission.quota import AdmissionRequest, ResourceQuota, admit
 from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_zero
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
-from k8slab.domain.admission.usage import counts, pod_usage
+from k8slab.domain.admission.usage import consumes_quota, pod_usage
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -45,7 +45,7 @@ class NamespaceRules:
 
 
 @dataclass(frozen=True, eq=False)
-class Verdict:
+class AdmissionResult:
     """The result of admitting a batch of identical pods.
 
     admitted : number of pods admitted, counted from the first
@@ -60,7 +60,7 @@ class Verdict:
     detail: str = ""
 
 
-class Admission:
+class AdmissionController:
     """Charges quotas when pods are created and releases them when pods finish; count/pods on removal.
 
     A pod that is stuck terminating on an unreachable node is treated as finished once a resync finds it past its
@@ -92,19 +92,19 @@ class Admission:
     ) -> None:
         self._state = state
         self._sink = sink
-        self._limits_of = limits_of if limits_of is not None else self._limits_said
-        self._rules = {one.namespace: one for one in rules}
-        self._quotas = {one.namespace: one.quotas for one in rules}
+        self._limits_of = limits_of if limits_of is not None else self._limits_from_spec
+        self._rules = {entry.namespace: entry for entry in rules}
+        self._quotas = {entry.namespace: entry.quotas for entry in rules}
         self._class_of = {value: name for name, value in {**SYSTEM_CLASSES, **(priority_classes or {})}.items()}
         self._released = released
         self._charged: dict[int, tuple[str, AdmittedPod]] = {}
-        self._known: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
+        self._pod_cache: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
         self._grace_seconds = -(-grace_ns // SECOND_NS)
         # Terminating pod row -> its deletion timestamp, earliest first.
-        self._leaving: dict[int, int] = {}
+        self._terminating: dict[int, int] = {}
         self._seen = state.version
         # Whether quota has been freed since `released` was last called.
-        self._back = False
+        self._quota_freed = False
         # The state's version at its last compaction, and the deletion times of the pods terminating then.
         self._checkpoint: tuple[int, dict[int, int]] = 0, {}
 
@@ -117,25 +117,25 @@ class Admission:
 
     # -- Admission requests ------------------------------------------------------------
 
-    def ask(self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()) -> Verdict:
+    def check_create(self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()) -> AdmissionResult:
         """Check how many of `count` identical pods are admitted. Call `charge_pods` right after creating them."""
         if namespace not in self._rules:
-            return Verdict(count, request)
+            return AdmissionResult(count, request)
         self._catch_up()
-        pod, wrong = self._pod(namespace, request, priority, limits)
-        if wrong:
-            return Verdict(0, request, wrong)
+        pod, violation = self._pod(namespace, request, priority, limits)
+        if violation:
+            return AdmissionResult(0, request, violation)
         quotas = self._quotas[namespace]
         for number in range(count):
-            answer = admit(AdmissionRequest("Create", pod), quotas, ())
-            if not answer.admitted:
-                return Verdict(number, self._request(pod), answer.message, answer.detail)
-            quotas = answer.quotas
-        return Verdict(count, self._request(pod))
+            result = admit(AdmissionRequest("Create", pod), quotas, ())
+            if not result.admitted:
+                return AdmissionResult(number, self._request(pod), result.message, result.detail)
+            quotas = result.quotas
+        return AdmissionResult(count, self._request(pod))
 
-    def ask_again(
+    def check_update(
         self, pod_row: int, namespace: str, request: Ints, priority: int, limits: Limits = ()
-    ) -> Verdict:
+    ) -> AdmissionResult:
         """Check whether a pod may be updated to these values.
 
         pod_row : -1 for a pod that does not exist yet
@@ -145,59 +145,59 @@ class Admission:
         """
         self._catch_up()
         if pod_row >= 0 and self._state.pod_phase[pod_row] in _ENDED:
-            return Verdict(1, request)  # finished pods are not charged
-        held = self._charged.get(pod_row)
-        if namespace not in self._rules or held is None or held[0] != namespace:
-            return self.ask(namespace, request, priority, 1, limits)
-        pod = self._resized(held[1], request, priority, limits)
-        answer = admit(AdmissionRequest("Update", pod, held[1], "resize"), self._quotas[namespace], ())
-        return Verdict(int(answer.admitted), request, answer.message, answer.detail)
+            return AdmissionResult(1, request)  # finished pods are not charged
+        charge = self._charged.get(pod_row)
+        if namespace not in self._rules or charge is None or charge[0] != namespace:
+            return self.check_create(namespace, request, priority, 1, limits)
+        pod = self._resized(charge[1], request, priority, limits)
+        result = admit(AdmissionRequest("Update", pod, charge[1], "resize"), self._quotas[namespace], ())
+        return AdmissionResult(int(result.admitted), request, result.message, result.detail)
 
-    def bounds(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
+    def request_range(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
         """Return the minimum and maximum, each int64[R], to which limit ranges let this request change."""
-        least, most = np.zeros_like(request), np.full_like(request, 2**62)
+        lower, upper = np.zeros_like(request), np.full_like(request, 2**62)
         if namespace in self._rules:
             pod, _ = self._pod(namespace, request, priority)
             low, high = request_bounds(pod.containers[0], self._rules[namespace].limits)
             for r, name in enumerate(self._state.schema.names):
                 unit = _MILLI if unit_of(name) == "milli" else 1
-                least[r] = -(-low.get(name, 0) * unit // 1)
-                most[r] = high[name] * unit // 1 if name in high else most[r]
-        return least, most
+                lower[r] = -(-low.get(name, 0) * unit // 1)
+                upper[r] = high[name] * unit // 1 if name in high else upper[r]
+        return lower, upper
 
-    def entered(self, pod_rows: Ints) -> None:
+    def charge_pods(self, pod_rows: Ints) -> None:
         """Charge the quotas for pods that were admitted and have been created."""
         pods, phases = self._state.pod_columns(pod_rows), self._state.pod_phase[pod_rows].tolist()
-        for place, row in enumerate(pod_rows.tolist()):
-            namespace = pods.namespaces[place] or ""
+        for index, row in enumerate(pod_rows.tolist()):
+            namespace = pods.namespaces[index] or ""
             if namespace in self._rules and row not in self._charged:
-                pod, _ = self._pod(namespace, pods.requests[place], int(pods.priority[place]), self._limits_of(row))
-                self._hold(row, namespace, replace(pod, phase=_ENDED.get(phases[place], "")))
+                pod, _ = self._pod(namespace, pods.requests[index], int(pods.priority[index]), self._limits_of(row))
+                self._hold(row, namespace, replace(pod, phase=_ENDED.get(phases[index], "")))
 
-    def changed(self, pod_row: int) -> None:
+    def recharge_pod(self, pod_row: int) -> None:
         """Replace a pod's charge after an admitted update."""
-        held = self._charged.pop(pod_row, None)
-        one = np.array([pod_row], dtype=np.int64)
-        if held is None:
-            self.entered(one)
+        charge = self._charged.pop(pod_row, None)
+        rows = np.array([pod_row], dtype=np.int64)
+        if charge is None:
+            self.charge_pods(rows)
             return
-        self._charge(*held, back=True)
-        pods, limits = self._state.pod_columns(one), self._limits_of(pod_row)
-        if pods.namespaces[0] != held[0]:
-            self._leaving.pop(pod_row, None)
-            self.entered(one)
+        self._charge(*charge, release=True)
+        pods, limits = self._state.pod_columns(rows), self._limits_of(pod_row)
+        if pods.namespaces[0] != charge[0]:
+            self._terminating.pop(pod_row, None)
+            self.charge_pods(rows)
             return
-        self._hold(pod_row, held[0], self._resized(held[1], pods.requests[0], int(pods.priority[0]), limits))
+        self._hold(pod_row, charge[0], self._resized(charge[1], pods.requests[0], int(pods.priority[0]), limits))
 
     def adopt(self) -> None:
         """Recompute all charges from the existing pods, at startup or when taking over from another member."""
         state = self._state
         self._charged.clear()
-        self._quotas = {one.namespace: one.quotas for one in self._rules.values()}
+        self._quotas = {entry.namespace: entry.quotas for entry in self._rules.values()}
         self._seen = state.version
-        self.entered(np.flatnonzero(state.pod_alive))
+        self.charge_pods(np.flatnonzero(state.pod_alive))
         grace_ns = self._grace_seconds * SECOND_NS
-        self._leaving = {row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged}
+        self._terminating = {row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged}
 
     def _deletion_times(self) -> dict[int, int]:
         """Return when each pod began to terminate, earliest first."""
@@ -213,8 +213,8 @@ class Admission:
         """Read the rest of the journal and renumber the charged pods."""
         self._catch_up()
         self._checkpoint = self._state.version, rows.rekey(self._deletion_times())
-        self._charged, self._leaving = rows.rekey(self._charged), rows.rekey(self._leaving)
-        self._known.clear()
+        self._charged, self._terminating = rows.rekey(self._charged), rows.rekey(self._terminating)
+        self._pod_cache.clear()
 
     def join(self, intents: IntentPort) -> None:
         """Include in Raft snapshots what a compacted journal no longer records."""
@@ -232,88 +232,88 @@ class Admission:
         Each rejection emits a FailedCreate event. Call `apply_defaults` afterward to write the defaults.
         """
         pods = self._state.pod_columns(pod_rows)
-        entered = np.ones(len(pod_rows), dtype=np.bool_)
-        for place, row in enumerate(pod_rows.tolist()):
-            namespace = pods.namespaces[place] or ""
+        admitted = np.ones(len(pod_rows), dtype=np.bool_)
+        for index, row in enumerate(pod_rows.tolist()):
+            namespace = pods.namespaces[index] or ""
             if namespace not in self._rules:
                 continue
-            verdict = self.ask(namespace, pods.requests[place], int(pods.priority[place]), 1)
-            entered[place] = verdict.admitted == 1
-            if verdict.admitted:
-                self.entered(pod_rows[place : place + 1])
+            result = self.check_create(namespace, pods.requests[index], int(pods.priority[index]), 1)
+            admitted[index] = result.admitted == 1
+            if result.admitted:
+                self.charge_pods(pod_rows[index : index + 1])
             else:
-                self.refused(verdict.message, now_ns, row)
-        return entered
+                self.emit_rejection(result.message, now_ns, row)
+        return admitted
 
-    def fill(self, pod_rows: Ints) -> None:
+    def apply_defaults(self, pod_rows: Ints) -> None:
         """Write the limit range defaults into pods that have just arrived."""
         for row in pod_rows.tolist():
-            found = self._charged.get(row)
-            if found is not None:
-                request = self._request(found[1])
+            charge = self._charged.get(row)
+            if charge is not None:
+                request = self._request(charge[1])
                 if (request != self._state.pod_request[row]).any():
                     self._state.update_pod(row, request=request)
 
-    def refused(self, message: str, now_ns: int, pod_row: int = -1, who: str = "") -> None:
+    def emit_rejection(self, message: str, now_ns: int, pod_row: int = -1, subject: str = "") -> None:
         """Emit a FailedCreate event for a rejected pod."""
         self._sink.emit(
             "events", time_ns=now_ns, controller=self.name, event="FailedCreate", pod_row=pod_row, node_row=-1,
-            detail=f"{who}: {message}" if who else message,
+            detail=f"{subject}: {message}" if subject else message,
         )  # fmt: skip
 
     # -- Control loop: releasing quota -----------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._state.version != self._seen or self._back:
+        if self._state.version != self._seen or self._quota_freed:
             return now_ns
-        return self._resync_ns() if self._leaving else None
+        return self._resync_ns() if self._terminating else None
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()
-        if self._leaving and (self._back or self._resync_ns() <= now_ns):
-            self._give_up(now_ns)
-        if self._back and self._released is not None:
+        if self._terminating and (self._quota_freed or self._resync_ns() <= now_ns):
+            self._release_expired(now_ns)
+        if self._quota_freed and self._released is not None:
             self._released()
-        self._back = False
+        self._quota_freed = False
 
     def _resync_ns(self) -> int:
         """Return the time of the first resync that will find a pod past its grace period."""
-        counts_until_ns = next(iter(self._leaving.values())) + self._grace_seconds * SECOND_NS
+        counts_until_ns = next(iter(self._terminating.values())) + self._grace_seconds * SECOND_NS
         return (counts_until_ns // RESYNC_NS + 1) * RESYNC_NS
 
-    def _note_leaving(self, change: Change) -> None:
+    def _track_terminating(self, change: Change) -> None:
         for row in change.pod_rows.tolist():
-            self._leaving.pop(row, None)
+            self._terminating.pop(row, None)
             if change.value and row in self._charged:
-                self._leaving[row] = change.time_ns + self._grace_seconds * SECOND_NS
+                self._terminating[row] = change.time_ns + self._grace_seconds * SECOND_NS
 
-    def _give_up(self, now_ns: int) -> None:
+    def _release_expired(self, now_ns: int) -> None:
         """Release everything except count/pods for pods that are past their grace period."""
-        for row, deleted_ns in list(self._leaving.items()):
+        for row, deleted_ns in list(self._terminating.items()):
             namespace, pod = self._charged[row]
-            late = replace(pod, deleted_ns=deleted_ns, deletion_grace_seconds=self._grace_seconds)
-            if counts(late, now_ns):
+            expired = replace(pod, deleted_ns=deleted_ns, deletion_grace_seconds=self._grace_seconds)
+            if consumes_quota(expired, now_ns):
                 break
-            self._back = True
-            del self._leaving[row]
-            self._charge(namespace, pod, back=True)
-            self._hold(row, namespace, late)
+            self._quota_freed = True
+            del self._terminating[row]
+            self._charge(namespace, pod, release=True)
+            self._hold(row, namespace, expired)
 
     def _catch_up(self) -> None:
         """Read the journal, and release the quota of finished and removed pods."""
         for change in self._state.changes(self._seen):
             if change.verb == "LEAVING":
-                self._note_leaving(change)
+                self._track_terminating(change)
             if change.verb not in ("FINISHED", "POD_REMOVED"):
                 continue
             for row in change.pod_rows.tolist():
-                self._leaving.pop(row, None)
-                found = self._charged.pop(row, None)
-                if found is not None:
-                    self._back = True
-                    self._charge(*found, back=True)
+                self._terminating.pop(row, None)
+                charge = self._charged.pop(row, None)
+                if charge is not None:
+                    self._quota_freed = True
+                    self._charge(*charge, release=True)
                     if change.verb == "FINISHED":
-                        self._hold(row, found[0], replace(found[1], phase=_ENDED[change.value]))
+                        self._hold(row, charge[0], replace(charge[1], phase=_ENDED[change.value]))
         self._seen = self._state.version
 
     def _hold(self, row: int, namespace: str, pod: AdmittedPod) -> None:
@@ -322,43 +322,43 @@ class Admission:
             self._charged[row] = (namespace, pod)
             self._charge(namespace, pod)
 
-    def _charge(self, namespace: str, pod: AdmittedPod, *, back: bool = False) -> None:
+    def _charge(self, namespace: str, pod: AdmittedPod, *, release: bool = False) -> None:
         """Add a pod's usage to the matching quotas without checking their limits, or release it."""
         # `deleted_ns` is set only after the grace period has ended, so any late time will do.
         usage = pod_usage(pod, NEVER)
         kept = []
         for quota in self._quotas[namespace]:
             if all(scope.matches(pod) for scope in quota.scopes):
-                mine = {name: amount for name, amount in usage.items() if name in quota.hard}
-                changed = _less(quota.used, mine) if back else add(quota.used, mine)
+                tracked = {name: amount for name, amount in usage.items() if name in quota.hard}
+                changed = _subtract_usage(quota.used, tracked) if release else add(quota.used, tracked)
                 quota = replace(quota, used={**quota.used, **changed})
             kept.append(quota)
         self._quotas[namespace] = tuple(kept)
 
     # -- Conversion between rows and admission objects ---------------------------------------
 
-    def _limits_said(self, row: int) -> Limits:
+    def _limits_from_spec(self, row: int) -> Limits:
         spec = self._state.pod_columns(np.array([row], dtype=np.int64)).specs[0]
         return () if spec is None else spec.limits
 
     def _pod(self, namespace: str, request: Ints, priority: int, limits: Limits = ()) -> tuple[AdmittedPod, str]:
         """Return the pod with defaults applied, and its limit range violations as one message."""
         key = (namespace, priority, np.asarray(request).tobytes(), limits)
-        if key not in self._known:
-            filled, wrong = admit_pod(self._stated(request, priority, limits), self._rules[namespace].limits, "Create")
-            self._known[key] = filled, "; ".join(wrong)
-        return self._known[key]
+        if key not in self._pod_cache:
+            defaulted, violation = admit_pod(self._specified_pod(request, priority, limits), self._rules[namespace].limits, "Create")
+            self._pod_cache[key] = defaulted, "; ".join(violation)
+        return self._pod_cache[key]
 
-    def _stated(self, request: Ints, priority: int, limits: Limits = ()) -> AdmittedPod:
+    def _specified_pod(self, request: Ints, priority: int, limits: Limits = ()) -> AdmittedPod:
         """Return the pod as specified, without defaults."""
-        asked = zip(self._state.schema.names, np.asarray(request).tolist(), strict=True)
-        requests = _amounts((name, value) for name, value in asked if value and name != PODS)
+        pairs = zip(self._state.schema.names, np.asarray(request).tolist(), strict=True)
+        requests = _amounts((name, value) for name, value in pairs if value and name != PODS)
         container = ContainerResources("main", requests, _amounts(limits))
         return AdmittedPod((container,), priority_class=self._class_of.get(priority, ""))
 
     def _resized(self, pod: AdmittedPod, request: Ints, priority: int, limits: Limits = ()) -> AdmittedPod:
         """Return the pod with a new request. Existing limits are kept unless `limits` overrides them."""
-        new = self._stated(request, priority, limits)
+        new = self._specified_pod(request, priority, limits)
         kept = {**pod.containers[0].limits, **new.containers[0].limits}
         container = replace(new.containers[0], limits=kept)
         return replace(pod, containers=(container,), priority_class=new.priority_class)
@@ -373,9 +373,9 @@ class Admission:
         return np.array([-(-value // 1) for value in values], dtype=np.int64)
 
 
-def _amounts(said: Iterable[tuple[str, int]]) -> dict[str, Amount]:
-    return {name: Fraction(value, _MILLI) if unit_of(name) == "milli" else value for name, value in said}
+def _amounts(pairs: Iterable[tuple[str, int]]) -> dict[str, Amount]:
+    return {name: Fraction(value, _MILLI) if unit_of(name) == "milli" else value for name, value in pairs}
 
 
-def _less(used: Mapping[str, Amount], back: Mapping[str, Amount]) -> dict[str, Amount]:
-    return {name: amount for name, amount in subtract_floor_zero(used, back).items() if name in back}
+def _subtract_usage(used: Mapping[str, Amount], freed: Mapping[str, Amount]) -> dict[str, Amount]:
+    return {name: amount for name, amount in subtract_floor_zero(used, freed).items() if name in freed}

@@ -11,9 +11,9 @@ from typing import Final
 from k8slab.application.admission.controller import NamespaceRules
 from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem
 from k8slab.domain.admission.quota import ResourceQuota
-from k8slab.domain.admission.resource_lists import Amount, written
+from k8slab.domain.admission.resource_lists import Amount, format_amount
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES, ScopeSelector
-from k8slab.domain.api_parsing import check_kinds, listed
+from k8slab.domain.api_parsing import check_field_types, expect_list
 from k8slab.domain.resources import is_known
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import Quantity, parse_quantity
@@ -53,7 +53,7 @@ class Quota:
     priority_classes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"quota {self.name!r}", hard={"requests.cpu": "10", "pods": 50})
+        check_field_types(self, f"quota {self.name!r}", hard={"requests.cpu": "10", "pods": 50})
 
     def rule(self) -> ResourceQuota:
         """Validate the quota and convert it to the form that admission uses.
@@ -73,8 +73,8 @@ class Quota:
         for name in hard:
             if name not in _NAMES and not _OTHERS.fullmatch(name):
                 raise UnknownName("quota resource", name, _NAMES, f"In {where}.")
-        scopes = [ScopeSelector(scope) for scope in listed(self.scopes, f"{where}: scopes", "scope names")]
-        classes = listed(self.priority_classes, f"{where}: priority_classes", "class names", str)
+        scopes = [ScopeSelector(scope) for scope in expect_list(self.scopes, f"{where}: scopes", "scope names")]
+        classes = expect_list(self.priority_classes, f"{where}: priority_classes", "class names", str)
         if classes:
             scopes.append(ScopeSelector("PriorityClass", "In", classes))
         used: dict[str, Amount] = dict.fromkeys(hard, 0)
@@ -113,7 +113,7 @@ class LimitRange:
     default_request: Mapping[str, Quantity] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        check_kinds(self, "limit range")
+        check_field_types(self, "limit range")
 
     def rule(self) -> LimitRangeItem:
         """Validate the item and convert it to the form that admission uses.
@@ -170,7 +170,7 @@ class Namespace:
     limits: Sequence[LimitRange] = ()
 
     def __post_init__(self) -> None:
-        check_kinds(self, "namespace")
+        check_field_types(self, "namespace")
         self.rules()
 
     def rules(self) -> NamespaceRules:
@@ -187,14 +187,14 @@ class Namespace:
             If a quota or limit range is invalid. The message names the namespace.
         """
         try:
-            listed(self.quotas, "quotas", "Quotas", Quota)
-            listed(self.limits, "limits", "LimitRanges", LimitRange)
+            expect_list(self.quotas, "quotas", "Quotas", Quota)
+            expect_list(self.limits, "limits", "LimitRanges", LimitRange)
             names = [quota.name for quota in self.quotas]
             for name in names:
                 if names.count(name) > 1:
                     raise InputError(f"two quotas are named {name!r}; expected unique names")
             quotas = tuple(quota.rule() for quota in self.quotas)
-            return NamespaceRules(self.name, quotas, tuple(one.rule() for one in self.limits))
+            return NamespaceRules(self.name, quotas, tuple(item.rule() for item in self.limits))
         except InputError as error:
             raise InputError(f"namespace {self.name!r}: {error}") from error
 
@@ -204,10 +204,10 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
 
     Raises InputError if two namespaces have the same name, or a priority class is unknown or outside int32.
     """
-    namespaces = listed(namespaces, "namespaces", "Namespaces", Namespace)
+    namespaces = expect_list(namespaces, "namespaces", "Namespaces", Namespace)
     if not isinstance(priority_classes, Mapping):
         raise InputError(f"priority_classes: {priority_classes!r}; expected a mapping of names to values")
-    names = [one.name for one in namespaces]
+    names = [item.name for item in namespaces]
     for name in names:
         if names.count(name) > 1:
             raise InputError(f"two namespaces are named {name!r}; merge them into one")
@@ -216,30 +216,30 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
     known = {**SYSTEM_CLASSES, **priority_classes}
     for namespace in namespaces:
         for quota in namespace.quotas:
-            for wanted in quota.priority_classes:
-                if wanted not in known:
+            for class_name in quota.priority_classes:
+                if class_name not in known:
                     where = f"In namespace {namespace.name!r}, quota {quota.name!r}."
-                    raise UnknownName("priority class", wanted, known, where)
-    return [one.rules() for one in namespaces]
+                    raise UnknownName("priority class", class_name, known, where)
+    return [item.rules() for item in namespaces]
 
 
 def _check_order(parts: Mapping[str, Mapping[str, Amount]]) -> None:
     """Raise InputError for bounds that no container could meet, which the Kubernetes API also rejects."""
     for name in dict.fromkeys(name for amounts in parts.values() for name in amounts):
         bounds = [(key, parts[key][name]) for key in ("min", "default_request", "default", "max") if name in parts[key]]
-        for (low, least), (high, most) in pairwise(bounds):
-            if least > most:
-                raise InputError(f"limit range: {low} {name} {written(least)} is above {high} {written(most)}")
+        for (low, low_value), (high, high_value) in pairwise(bounds):
+            if low_value > high_value:
+                raise InputError(f"limit range: {low} {name} {format_amount(low_value)} is above {high} {format_amount(high_value)}")
     for name, ratio in parts["max_limit_request_ratio"].items():
         if ratio < 1:
-            raise InputError(f"limit range: max_limit_request_ratio of {name} is {written(ratio)}; expected 1 or more")
+            raise InputError(f"limit range: max_limit_request_ratio of {name} is {format_amount(ratio)}; expected 1 or more")
 
 
-def _amounts(given: Mapping[str, Quantity], where: str) -> dict[str, Amount]:
-    found: dict[str, Amount] = {}
-    for name, quantity in given.items():
+def _amounts(quantities: Mapping[str, Quantity], where: str) -> dict[str, Amount]:
+    amounts: dict[str, Amount] = {}
+    for name, quantity in quantities.items():
         value = parse_quantity(quantity, f"{where}, {name}")
         if value < 0:
             raise InputError(f"{where}, {name}: {quantity!r} is negative")
-        found[name] = value
-    return found
+        amounts[name] = value
+    return amounts

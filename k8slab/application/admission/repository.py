@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from k8slab.application.admission.controller import Admission, Limits
+from k8slab.application.admission.controller import AdmissionController, Limits
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import check_pod, request_of, spec_of
 from k8slab.domain.models import Pod, PodPhase
@@ -16,7 +16,7 @@ from k8slab.errors import AdmissionRefused
 from k8slab.units import bytes_to_mib, milli_to_cores
 
 
-class AdmittedPods:
+class AdmittingPodRepository:
     """A `PodRepositoryPort` that enforces namespace quotas and limit ranges on another repository.
 
     pods  : the wrapped repository, which stores pods in `state`
@@ -31,9 +31,9 @@ class AdmittedPods:
         self._pods = pods
         self.state = state
         self._clock = clock
-        self.admission: Admission | None = None
+        self.admission: AdmissionController | None = None
 
-    def filled(self, pod: Pod) -> Pod:
+    def admit(self, pod: Pod) -> Pod:
         """Return the pod as it would be admitted, with defaults; the same object if none apply.
 
         Raises AdmissionRefused if the pod is rejected, and InputError if a request is not a valid amount.
@@ -43,14 +43,14 @@ class AdmittedPods:
         check_pod(pod)
         with self.state.lock:
             request, row = self._vector(pod), self.state.pod_row(pod.pod_id)
-            if self._is_as_before(row, pod, request):
+            if self._is_unchanged(row, pod, request):
                 return pod
-            verdict = self.admission.ask_again(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
-            if not verdict.admitted:
-                why = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {verdict.message}"
-                self.admission.refused(verdict.message, self._clock.now(), who=pod.pod_id)
-                raise AdmissionRefused(why + (f" ({verdict.detail})" if verdict.detail else ""))
-            return self._with(pod, request, verdict.request)
+            result = self.admission.check_update(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
+            if not result.admitted:
+                message = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {result.message}"
+                self.admission.emit_rejection(result.message, self._clock.now(), subject=pod.pod_id)
+                raise AdmissionRefused(message + (f" ({result.detail})" if result.detail else ""))
+            return self._with_request(pod, request, result.request)
 
     def save_pod(self, pod: Pod) -> None:
         """Store the pod if its namespace admits it."""
@@ -59,14 +59,14 @@ class AdmittedPods:
                 self._pods.save_pod(pod)
                 return
             before = self.state.pod_row(pod.pod_id)
-            entering = self.filled(pod)
-            same = self._is_as_before(before, entering, self._vector(entering))
-            self._pods.save_pod(entering)
+            admitted = self.admit(pod)
+            unchanged = self._is_unchanged(before, admitted, self._vector(admitted))
+            self._pods.save_pod(admitted)
             row = self.state.pod_row(pod.pod_id)
             if before < 0:
-                self.admission.entered(np.array([row], dtype=np.int64))
-            elif not same:
-                self.admission.changed(row)
+                self.admission.charge_pods(np.array([row], dtype=np.int64))
+            elif not unchanged:
+                self.admission.recharge_pod(row)
 
     def get_pod(self, pod_id: str) -> Pod | None:
         """Return a copy of the pod, or None if it does not exist."""
@@ -84,7 +84,7 @@ class AdmittedPods:
         """Set only the pod's phase. Does nothing if the pod does not exist."""
         self._pods.update_pod_phase(pod_id, phase)
 
-    def _is_as_before(self, row: int, pod: Pod, request: Ints) -> bool:
+    def _is_unchanged(self, row: int, pod: Pod, request: Ints) -> bool:
         """Return whether the pod exists and no field relevant to admission has changed."""
         if row < 0 or (self.state.pod_request[row] != request).any() or self.limits_of(row) != spec_of(pod).limits:
             return False
@@ -99,15 +99,15 @@ class AdmittedPods:
     def _vector(self, pod: Pod) -> Ints:
         return self.state.schema.vector(request_of(pod))
 
-    def _with(self, pod: Pod, request: Ints, wanted: Ints) -> Pod:
+    def _with_request(self, pod: Pod, request: Ints, defaulted: Ints) -> Pod:
         schema = self.state.schema
         cpu, memory = schema.index(CPU), schema.index(MEMORY)
-        if wanted[cpu] == request[cpu] and wanted[memory] == request[memory]:
+        if defaulted[cpu] == request[cpu] and defaulted[memory] == request[memory]:
             return pod
         return replace(
             pod,
-            cpu_request=pod.cpu_request if wanted[cpu] == request[cpu] else milli_to_cores(int(wanted[cpu])),
+            cpu_request=pod.cpu_request if defaulted[cpu] == request[cpu] else milli_to_cores(int(defaulted[cpu])),
             memory_request=pod.memory_request
-            if wanted[memory] == request[memory]
-            else bytes_to_mib(int(wanted[memory])),
+            if defaulted[memory] == request[memory]
+            else bytes_to_mib(int(defaulted[memory])),
         )

@@ -52,11 +52,11 @@ class Budget:
     workload: str = ""
 
 
-class _Counted(NamedTuple):
+class _CachedStatus(NamedTuple):
     """A cached status, valid during `valid_ns` while the budget's pods and their owners' scales are unchanged."""
 
     status: BudgetStatus
-    instants: range
+    valid_ns: range
     owners: list[int]
     scales: list[int]
 
@@ -72,8 +72,8 @@ class DisruptionBudgets:
 
     # Attributes that Raft snapshots include.
     MEMORY: Final = (
-        "_counted", "_disrupted", "_is_protected", "_known", "_members", "_owners", "_protected_by", "_seen",
-        "_some_bare", "budgets",
+        "_status_cache", "_disrupted", "_is_protected", "_matched_count", "_members", "_owners", "_protected_by", "_seen",
+        "_has_bare_pods", "budgets",
     )  # fmt: skip
 
     def __init__(
@@ -86,10 +86,10 @@ class DisruptionBudgets:
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by: dict[int, tuple[int, ...]] = {}
         self._is_protected: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
-        self._some_bare = False
-        self._known = 0
+        self._has_bare_pods = False
+        self._matched_count = 0
         # Cached status per budget, as of state version `_seen`.
-        self._counted: dict[int, _Counted] = {}
+        self._status_cache: dict[int, _CachedStatus] = {}
         self._seen = state.version
         self._disrupted: list[dict[str, int]] = [{} for _ in self.budgets]
         names = [budget.name for budget in self.budgets]
@@ -112,7 +112,7 @@ class DisruptionBudgets:
             {str(rows[int(pod)]): at_ns for pod, at_ns in disrupted.items() if int(pod) in rows}
             for disrupted in self._disrupted
         ]
-        self._counted.clear()
+        self._status_cache.clear()
         self._seen = self._state.version
         self._reset_members()
 
@@ -121,125 +121,125 @@ class DisruptionBudgets:
         self._is_protected = np.zeros(0, dtype=np.bool_)
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by.clear()
-        self._known = 0
+        self._matched_count = 0
 
-    def count_by(self, scales: ScalePort) -> None:
+    def set_scales(self, scales: ScalePort) -> None:
         """Set the source of replica counts, needed for workload budgets and percentages."""
         self._scales = scales
 
     def members(self, number: int) -> Ints:
         """Return the rows of a budget's pods that exist and have not finished."""
-        self._look_at_new_pods()
+        self._match_new_pods()
         rows, state = self._members[number], self._state
         ended = _HAS_ENDED.take(state.pod_phase[rows])
         # Drop finished and removed pods permanently. Keep pods that have a row but have not arrived yet.
-        gone = ended | (~state.pod_alive[rows] & (state.pod_last_node[rows] >= 0))
-        if np.count_nonzero(gone):
-            rows = self._members[number] = rows[~gone]
+        dropped = ended | (~state.pod_alive[rows] & (state.pod_last_node[rows] >= 0))
+        if np.count_nonzero(dropped):
+            rows = self._members[number] = rows[~dropped]
         return np.asarray(rows[state.pod_alive[rows]])
 
     def protects(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: whether a budget covers each pod, including pods yet to arrive."""
-        self._look_at_new_pods()
+        self._match_new_pods()
         return self._is_protected[pod_rows] if self.budgets else np.zeros(len(pod_rows), dtype=np.bool_)
 
     @property
     def protect_bare_pods(self) -> bool:
         """Whether a budget covers any pod without a workload, including future arrivals."""
-        self._look_at_new_pods()
-        return self._some_bare
+        self._match_new_pods()
+        return self._has_bare_pods
 
-    def among(self, pod_rows: Ints) -> dict[int, list[int]]:
+    def group_by_budget(self, pod_rows: Ints) -> dict[int, list[int]]:
         """Map each budget number, ascending, to the indices in `pod_rows` of the pods that it covers."""
-        found: dict[int, list[int]] = {}
-        (places,) = self.protects(pod_rows).nonzero()
-        if not len(places):
-            return found
-        for place, row in zip(places.tolist(), pod_rows[places].tolist(), strict=True):
+        by_budget: dict[int, list[int]] = {}
+        (indices,) = self.protects(pod_rows).nonzero()
+        if not len(indices):
+            return by_budget
+        for index, row in zip(indices.tolist(), pod_rows[indices].tolist(), strict=True):
             for number in self._protected_by[row]:
-                found.setdefault(number, []).append(place)
-        return dict(sorted(found.items()))
+                by_budget.setdefault(number, []).append(index)
+        return dict(sorted(by_budget.items()))
 
-    def holds_for_good(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
+    def never_evictable(self, pod_rows: Ints, now_ns: int) -> npt.NDArray[np.bool_]:
         """Return bool[n]: pods that have several budgets, or one that blocks all evictions."""
-        self._look_at_new_pods()
+        self._match_new_pods()
         if not self._protected_by:
             return np.zeros(len(pod_rows), dtype=np.bool_)
         ready = (self._state.pod_ready_ns[pod_rows] <= now_ns).tolist()
-        held = [self._holds(row, is_ready) for row, is_ready in zip(pod_rows.tolist(), ready, strict=True)]
-        return np.asarray(np.array(held, dtype=np.bool_) & (self._state.pod_leaving[pod_rows] == 0))
+        blocked = [self._blocks_eviction(row, is_ready) for row, is_ready in zip(pod_rows.tolist(), ready, strict=True)]
+        return np.asarray(np.array(blocked, dtype=np.bool_) & (self._state.pod_leaving[pod_rows] == 0))
 
-    def _holds(self, pod_row: int, is_ready: bool) -> bool:
+    def _blocks_eviction(self, pod_row: int, is_ready: bool) -> bool:
         specs = [self.budgets[number].spec for number in self._protected_by.get(pod_row, ())]
         if len(specs) != 1:
             return len(specs) > 1
-        return specs[0].blocks_wholly and (is_ready or specs[0].unhealthy_pod_eviction_policy != "AlwaysAllow")
+        return specs[0].blocks_all_evictions and (is_ready or specs[0].unhealthy_pod_eviction_policy != "AlwaysAllow")
 
     def status(self, number: int, now_ns: int) -> BudgetStatus:
         """Return a budget's current status."""
         if self._seen != self._state.version:
-            self._forget_touched()
-        known = None if self._disrupted[number] else self._counted.get(number)
-        if known is None or int(now_ns) not in known.instants or known.scales != [*map(self._scale, known.owners)]:
-            known = self._counted[number] = self._count(number, now_ns)
-        return known.status
+            self._invalidate_changed()
+        cached = None if self._disrupted[number] else self._status_cache.get(number)
+        if cached is None or int(now_ns) not in cached.valid_ns or cached.scales != [*map(self._scale, cached.owners)]:
+            cached = self._status_cache[number] = self._compute_status(number, now_ns)
+        return cached.status
 
-    def _forget_touched(self) -> None:
+    def _invalidate_changed(self) -> None:
         """Drop the cached status of each budget whose pods have changed."""
-        if self._counted:
+        if self._status_cache:
             rows = self._state.touched(self._seen)
-            for number in self.among(rows[rows >= 0]):
-                self._counted.pop(number, None)
+            for number in self.group_by_budget(rows[rows >= 0]):
+                self._status_cache.pop(number, None)
         self._seen = self._state.version
 
-    def _count(self, number: int, now_ns: int) -> _Counted:
+    def _compute_status(self, number: int, now_ns: int) -> _CachedStatus:
         state = self._state
         rows = self.members(number)
         ready_ns = state.pod_ready_ns[rows]
         ready = ready_ns <= now_ns
-        leaving = state.pod_leaving[rows] != 0
+        terminating = state.pod_leaving[rows] != 0
         controllers, scales = self._controllers(rows)
         disrupted = self._disrupted[number]
         # Names are needed only to look up recorded evictions. Without any, thousands of pods share cached values.
         names = map(str, rows.tolist()) if disrupted else repeat("")
-        pods = list(map(_budget_pod, names, controllers, ready.tolist(), leaving.tolist()))
+        pods = list(map(_budget_pod, names, controllers, ready.tolist(), terminating.tolist()))
         status = budget_status(self.budgets[number].spec, pods, scales, disrupted, now_ns)
         self._disrupted[number] = dict(status.disrupted_pods)
-        instants = range(int(now_ns), min(ready_ns[~ready].tolist(), default=NEVER))
+        valid_ns = range(int(now_ns), min(ready_ns[~ready].tolist(), default=NEVER))
         owners = sorted({*state.pod_owner[rows].tolist()} - {-1})
-        return _Counted(status, instants, owners, [*map(self._scale, owners)])
+        return _CachedStatus(status, valid_ns, owners, [*map(self._scale, owners)])
 
     def admit(self, pod_row: int, now_ns: int) -> tuple[Eviction, str]:
         """Return an eviction's outcome and rejection message. The budget records an admitted one."""
         state = self._state
-        self._look_at_new_pods()
-        asked = self._protected_by.get(pod_row, ())
-        statuses = [(self.budgets[number].spec, self.status(number, now_ns)) for number in asked]
+        self._match_new_pods()
+        matching = self._protected_by.get(pod_row, ())
+        statuses = [(self.budgets[number].spec, self.status(number, now_ns)) for number in matching]
         pod = EvictedPod(
             str(pod_row),
             _PHASE_NAMES[int(state.pod_phase[pod_row])],
             bool(state.pod_ready_ns[pod_row] <= now_ns),
             bool(state.pod_leaving[pod_row]),
         )
-        answer = admit_eviction(pod, statuses, now_ns)
-        if len(asked) == 1 and answer.status is not None:
-            self._disrupted[asked[0]] = dict(answer.status.disrupted_pods)
-        return answer.outcome, _because(answer.outcome, [self.budgets[number].name for number in asked], statuses)
+        result = admit_eviction(pod, statuses, now_ns)
+        if len(matching) == 1 and result.status is not None:
+            self._disrupted[matching[0]] = dict(result.status.disrupted_pods)
+        return result.outcome, _rejection_message(result.outcome, [self.budgets[number].name for number in matching], statuses)
 
-    def _look_at_new_pods(self) -> None:
+    def _match_new_pods(self) -> None:
         count = self._state.pod_count
-        if count == self._known or not self.budgets:
+        if count == self._matched_count or not self.budgets:
             return
-        rows = np.arange(self._known, count)
-        self._known = count
+        rows = np.arange(self._matched_count, count)
+        self._matched_count = count
         self._is_protected = with_room(self._is_protected, count)
         owners = {None, *self._state.pod_owner[rows].tolist()}
         for number in [number for number, owner in enumerate(self._owners) if owner in owners]:
-            mine = rows[self._mask(self.budgets[number], self._owners[number], rows)]
-            self._is_protected[mine] = True
-            self._some_bare |= bool(np.count_nonzero(self._state.pod_owner[mine] < 0))
-            self._members[number] = np.concatenate([self._members[number], mine])
-            for row in mine.tolist():
+            matched = rows[self._mask(self.budgets[number], self._owners[number], rows)]
+            self._is_protected[matched] = True
+            self._has_bare_pods |= bool(np.count_nonzero(self._state.pod_owner[matched] < 0))
+            self._members[number] = np.concatenate([self._members[number], matched])
+            for row in matched.tolist():
                 self._protected_by[row] = (*self._protected_by.get(row, ()), number)
 
     def _mask(self, budget: Budget, owner: int | None, rows: Ints) -> np.ndarray:
@@ -259,25 +259,25 @@ class DisruptionBudgets:
     def _controllers(self, rows: Ints) -> tuple[list[str | None], dict[str, int]]:
         """Return the controller of each pod, and the desired replicas of each controller."""
         owners = self._state.pod_owner[rows]
-        found = [str(owner) if owner >= 0 else None for owner in owners.tolist()]
+        controllers = [str(owner) if owner >= 0 else None for owner in owners.tolist()]
         scales = {str(owner): self._scale(owner) for owner in {*owners.tolist()} - {-1}}
         bare = np.flatnonzero(owners < 0)
         if len(bare):
             # Controllers that are only named in pod specs are not simulated. Their pods become pending instead of being
             # deleted, so the pod count equals the desired scale.
             specs = self._state.pod_columns(rows[bare]).specs
-            for place, code in zip(bare.tolist(), specs.codes.tolist(), strict=True):
+            for index, code in zip(bare.tolist(), specs.codes.tolist(), strict=True):
                 controller = specs.values[code].owner if code >= 0 else None
                 if controller is not None:
-                    found[place] = name = f"{controller.kind} {controller.name}"
+                    controllers[index] = name = f"{controller.kind} {controller.name}"
                     scales[name] = scales.get(name, 0) + 1
-        return found, scales
+        return controllers, scales
 
     def _scale(self, owner: int) -> int:
         return self._scales.replicas(owner) if self._scales is not None else 0
 
 
-def _because(outcome: Eviction, names: list[str], statuses: list[tuple[BudgetSpec, BudgetStatus]]) -> str:
+def _rejection_message(outcome: Eviction, names: list[str], statuses: list[tuple[BudgetSpec, BudgetStatus]]) -> str:
     if outcome is Eviction.MANY_BUDGETS:
         return f"500: budgets {', '.join(names)} all protect it; wanted one"
     if outcome is Eviction.TOO_MANY_REQUESTS:

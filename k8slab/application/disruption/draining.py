@@ -14,7 +14,7 @@ from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName
 
 
-class Draining:
+class NodeDrainer:
     """Drains nodes through the eviction API. The caller advances the drains by calling `proceed`.
 
     record : called with each healing event
@@ -52,7 +52,7 @@ class Draining:
             if at_ns is not None and at_ns <= now_ns:
                 self.evictor.run_once(now_ns)
 
-    def lasts(self, node_id: str) -> bool:
+    def in_progress(self, node_id: str) -> bool:
         """Return whether the node's drain is still in progress."""
         with self._state.lock:
             return self.evictor.draining(self._row(node_id))

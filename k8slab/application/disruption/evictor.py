@@ -40,8 +40,8 @@ class _Drain:
     reason: str
     since_ns: int
     next_ns: int
-    left: list[int] = field(default_factory=list)
-    refused: dict[int, str] = field(default_factory=dict)
+    remaining: list[int] = field(default_factory=list)
+    rejections: dict[int, str] = field(default_factory=dict)
 
 
 class Evictor:
@@ -66,7 +66,7 @@ class Evictor:
         "cordon", "delete", "drain", "evict", "forget", "lose", "preempt", "regain", "run_once", "take_over",
         "uncordon",
     )  # fmt: skip
-    MEMORY: Final = ("_drains", "_ends", "_lost", "_numbers", "_told_before")
+    MEMORY: Final = ("_drains", "_deadlines", "_unreachable", "_sequence", "_adopted")
 
     def __init__(
         self,
@@ -86,11 +86,11 @@ class Evictor:
         self.grace_ns = grace_ns
         self._retry_ns = retry_ns
         self._daemons = daemons
-        self._ends: list[tuple[int, int, Ints]] = []
-        self._numbers = 0
-        self._lost: set[int] = set()
+        self._deadlines: list[tuple[int, int, Ints]] = []
+        self._sequence = 0
+        self._unreachable: set[int] = set()
         self._drains: dict[int, _Drain] = {}
-        self._told_before: Ints = np.zeros(0, dtype=np.int64)
+        self._adopted: Ints = np.zeros(0, dtype=np.int64)
 
     # -- Requests from other controllers -------------------------------------------------
 
@@ -100,8 +100,8 @@ class Evictor:
         rows = np.asarray(pod_rows, dtype=np.int64)
         rows = rows[state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_node[rows] >= 0)]
         if len(rows):
-            self._tell("evict", reason, rows, "", now_ns)
-            self._begin_to_end(rows, now_ns, self.grace_ns if grace_ns is None else grace_ns)
+            self._emit("evict", reason, rows, "", now_ns)
+            self._begin_termination(rows, now_ns, self.grace_ns if grace_ns is None else grace_ns)
 
     def take_over(self, now_ns: int) -> None:
         """Adopt the pods that are already terminating, and remove them one grace period from now.
@@ -111,17 +111,17 @@ class Evictor:
         state = self._state
         rows = np.flatnonzero((state.pod_leaving != 0) & (state.pod_node >= 0))
         if len(rows):
-            self._told_before = rows
-            self._end_after(rows, now_ns + self.grace_ns)
+            self._adopted = rows
+            self._schedule_finish(rows, now_ns + self.grace_ns)
 
     def preempt(self, pod_rows: Ints, reason: str, now_ns: int) -> None:
         """Terminate these pods gracefully to free capacity for a pod of higher priority."""
         rows = pod_rows[self._state.pod_leaving[pod_rows] == 0]
         if len(rows):
-            self._tell("preempt", reason, rows, "", now_ns)
-            self._begin_to_end(rows, now_ns, self.grace_ns, PREEMPTED)
+            self._emit("preempt", reason, rows, "", now_ns)
+            self._begin_termination(rows, now_ns, self.grace_ns, PREEMPTED)
 
-    def evict(self, pod_rows: Ints, reason: str, now_ns: int, known: dict[int, str] | None = None) -> Mask:
+    def evict(self, pod_rows: Ints, reason: str, now_ns: int, rejections: dict[int, str] | None = None) -> Mask:
         """Request the eviction of each pod in turn. Return bool[n]: those admitted, which begin to terminate.
 
         rejections : pod row -> its last rejection message, which is not emitted again; updated in place
@@ -129,17 +129,17 @@ class Evictor:
         if not np.count_nonzero(self.budgets.protects(pod_rows)):
             self.delete(pod_rows, reason, now_ns)
             return np.ones(len(pod_rows), dtype=np.bool_)
-        known = {} if known is None else known
+        rejections = {} if rejections is None else rejections
         admitted = np.zeros(len(pod_rows), dtype=np.bool_)
-        for place, row in enumerate(np.asarray(pod_rows, dtype=np.int64).tolist()):
+        for index, row in enumerate(np.asarray(pod_rows, dtype=np.int64).tolist()):
             outcome, detail = self.budgets.admit(row, now_ns)
-            admitted[place] = outcome is Eviction.ADMITTED
-            one = np.array([row], dtype=np.int64)
-            if admitted[place]:
-                self.delete(one, reason, now_ns)
-            elif known.get(row) != detail:
-                known[row] = detail
-                self._tell("refuse", reason, one, detail, now_ns, success=False)
+            admitted[index] = outcome is Eviction.ADMITTED
+            single = np.array([row], dtype=np.int64)
+            if admitted[index]:
+                self.delete(single, reason, now_ns)
+            elif rejections.get(row) != detail:
+                rejections[row] = detail
+                self._emit("refuse", reason, single, detail, now_ns, success=False)
         return admitted
 
     def drain(self, node_row: int, reason: str, now_ns: int, spared: Ints | None = None) -> None:
@@ -156,27 +156,27 @@ class Evictor:
         if spared is not None:
             rows = rows[~np.isin(rows, spared)]
         self._drains[node_row] = _Drain(node_row, reason, now_ns, now_ns, rows.tolist())
-        self._tell_node("drain", reason, node_row, counted(len(rows), "pod"), now_ns)
+        self._emit_node("drain", reason, node_row, counted(len(rows), "pod"), now_ns)
 
     def cordon(self, node_row: int, now_ns: int) -> None:
         """Mark a node unschedulable."""
         state = self._state
-        self._mark(node_row, unschedulable=True)
+        self._set_unschedulable_taint(node_row, unschedulable=True)
         if state.node_state[node_row] == READY:
             state.set_node_state(node_row, CORDONED)
 
     def uncordon(self, node_row: int, now_ns: int) -> None:
         """Make a node schedulable again, and stop draining it."""
         self._drains.pop(node_row, None)
-        self._mark(node_row, unschedulable=False)
+        self._set_unschedulable_taint(node_row, unschedulable=False)
         if self._state.node_state[node_row] == CORDONED:
             self._state.set_node_state(node_row, READY)
-        self._tell_node("uncordon", "", node_row, "", now_ns)
+        self._emit_node("uncordon", "", node_row, "", now_ns)
 
     def forget(self, node_row: int) -> None:
         """Handle a node's removal: cancel its drain and finish its terminating pods."""
         self._drains.pop(node_row, None)
-        self._end_leaving(node_row)
+        self._finish_terminating(node_row)
 
     def draining(self, node_row: int) -> bool:
         """Return whether this node has pods that a drain has yet to evict, or pods that are terminating."""
@@ -187,104 +187,104 @@ class Evictor:
 
     def lose(self, node_row: int) -> None:
         """Record that this node's kubelet is unreachable."""
-        self._lost.add(node_row)
+        self._unreachable.add(node_row)
 
     def regain(self, node_row: int, now_ns: int) -> None:
         """Record that this node's kubelet has recovered, and finish its terminating pods."""
-        self._lost.discard(node_row)
-        self._end_leaving(node_row)
+        self._unreachable.discard(node_row)
+        self._finish_terminating(node_row)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that are terminating or waiting to be evicted."""
-        self._ends = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._ends]
-        self._told_before = rows.renumber(self._told_before)
+        self._deadlines = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._deadlines]
+        self._adopted = rows.renumber(self._adopted)
         for drain in self._drains.values():
-            drain.left, drain.refused = rows.renumber(drain.left).tolist(), rows.rekey(drain.refused)
+            drain.remaining, drain.rejections = rows.renumber(drain.remaining).tolist(), rows.rekey(drain.rejections)
 
     # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         if not self._drains:
-            return self._ends[0][0] if self._ends else None
+            return self._deadlines[0][0] if self._deadlines else None
         times = [drain.next_ns for drain in self._drains.values()]
-        if self._ends:
-            times.append(self._ends[0][0])
+        if self._deadlines:
+            times.append(self._deadlines[0][0])
         return min(times, default=None)
 
     def run_once(self, now_ns: int) -> None:
-        over: list[int] = []
-        while self._ends and self._ends[0][0] <= now_ns:
-            over += heapq.heappop(self._ends)[2].tolist()
-        if over:
-            rows = np.array([*dict.fromkeys(over)], dtype=np.int64)
-            if self._lost:
-                rows = rows[~self._are_lost(rows)]
-            self._end(rows)
-        for drain in sorted(self._drains.values(), key=lambda one: (one.since_ns, one.node_row)):
+        expired: list[int] = []
+        while self._deadlines and self._deadlines[0][0] <= now_ns:
+            expired += heapq.heappop(self._deadlines)[2].tolist()
+        if expired:
+            rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
+            if self._unreachable:
+                rows = rows[~self._on_unreachable_node(rows)]
+            self._finish(rows)
+        for drain in sorted(self._drains.values(), key=lambda item: (item.since_ns, item.node_row)):
             if drain.next_ns <= now_ns:
-                self._ask(drain, now_ns)
+                self._attempt_evictions(drain, now_ns)
 
-    def _ask(self, drain: _Drain, now_ns: int) -> None:
+    def _attempt_evictions(self, drain: _Drain, now_ns: int) -> None:
         state = self._state
-        rows = np.array(drain.left, dtype=np.int64)
+        rows = np.array(drain.remaining, dtype=np.int64)
         rows = rows[state.pod_alive[rows] & (state.pod_node[rows] == drain.node_row)]
-        admitted = self.evict(rows, drain.reason, now_ns, drain.refused)
-        drain.left = rows[~admitted].tolist()
+        admitted = self.evict(rows, drain.reason, now_ns, drain.rejections)
+        drain.remaining = rows[~admitted].tolist()
         drain.next_ns = now_ns + self._retry_ns
-        if not drain.left:
+        if not drain.remaining:
             del self._drains[drain.node_row]
-            took = (now_ns - drain.since_ns) / SECOND_NS
-            self._tell_node("drained", drain.reason, drain.node_row, f"all admitted after {took:g} s", now_ns)
+            elapsed_s = (now_ns - drain.since_ns) / SECOND_NS
+            self._emit_node("drained", drain.reason, drain.node_row, f"all admitted after {elapsed_s:g} s", now_ns)
 
     # -- Pod termination -------------------------------------------------------------------
 
-    def _begin_to_end(self, rows: Ints, now_ns: int, grace_ns: int, why: int = DELETED) -> None:
+    def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int, cause: int = DELETED) -> None:
         state = self._state
-        if self._lost:
-            given_up = self._are_lost(rows) & (state.pod_owner[rows] < 0)
-            self._end(rows[given_up])
-            rows = rows[~given_up]
+        if self._unreachable:
+            abandoned = self._on_unreachable_node(rows) & (state.pod_owner[rows] < 0)
+            self._finish(rows[abandoned])
+            rows = rows[~abandoned]
         if len(rows):
-            state.set_leaving(rows, why)
-            self._end_after(rows, now_ns + grace_ns)
+            state.set_leaving(rows, cause)
+            self._schedule_finish(rows, now_ns + grace_ns)
 
-    def _are_lost(self, rows: Ints) -> Mask:
-        return np.array([node in self._lost for node in self._state.pod_node[rows].tolist()], dtype=np.bool_)
+    def _on_unreachable_node(self, rows: Ints) -> Mask:
+        return np.array([node in self._unreachable for node in self._state.pod_node[rows].tolist()], dtype=np.bool_)
 
-    def _end_after(self, rows: Ints, at_ns: int) -> None:
-        self._numbers += 1
-        heapq.heappush(self._ends, (at_ns, self._numbers, rows))
+    def _schedule_finish(self, rows: Ints, at_ns: int) -> None:
+        self._sequence += 1
+        heapq.heappush(self._deadlines, (at_ns, self._sequence, rows))
 
-    def _end_leaving(self, node_row: int) -> None:
+    def _finish_terminating(self, node_row: int) -> None:
         rows = self._state.pods_on(node_row)
-        self._end(rows[self._state.pod_leaving[rows] != 0])
+        self._finish(rows[self._state.pod_leaving[rows] != 0])
 
-    def _end(self, rows: Ints) -> None:
+    def _finish(self, rows: Ints) -> None:
         """Finish termination: remove workload pods and adopted pods, and make bare pods pending."""
         if not len(rows):
             return
         state = self._state
         rows = rows[state.pod_alive[rows] & (state.pod_node[rows] >= 0)]
-        gone = state.pod_owner[rows] >= 0
-        if len(self._told_before):
-            gone |= np.isin(rows, self._told_before)
-        if np.count_nonzero(gone):
-            state.remove_pods(rows[gone])
-        bare = rows[~gone]
+        removed = state.pod_owner[rows] >= 0
+        if len(self._adopted):
+            removed |= np.isin(rows, self._adopted)
+        if np.count_nonzero(removed):
+            state.remove_pods(rows[removed])
+        bare = rows[~removed]
         if len(bare):
             state.unbind(bare)
             state.set_leaving(bare, 0)
 
     # -- Taints and events -----------------------------------------------------------------
 
-    def _mark(self, node_row: int, *, unschedulable: bool) -> None:
+    def _set_unschedulable_taint(self, node_row: int, *, unschedulable: bool) -> None:
         taints = self._state.node_taints(node_row)
         kept = [taint for taint in taints if taint.key != UNSCHEDULABLE]
-        wanted = (*kept, *no_schedule_taints({}, [], unschedulable=unschedulable))
-        if wanted != taints:
-            self._state.update_node(node_row, taints=wanted)
+        desired = (*kept, *no_schedule_taints({}, [], unschedulable=unschedulable))
+        if desired != taints:
+            self._state.update_node(node_row, taints=desired)
 
-    def _tell(
+    def _emit(
         self, action: str, reason: str, rows: Ints, detail: str, now_ns: int, *, success: bool = True
     ) -> None:
         nodes: Any = self._state.pod_node[rows].astype(np.int64)
@@ -293,7 +293,7 @@ class Evictor:
             detail=detail,
         )  # fmt: skip
 
-    def _tell_node(self, action: str, reason: str, node_row: int, detail: str, now_ns: int) -> None:
+    def _emit_node(self, action: str, reason: str, node_row: int, detail: str, now_ns: int) -> None:
         self._sink.emit(
             "healing", time_ns=now_ns, action=action, reason=reason, pod_row=-1, node_row=node_row, success=True,
             detail=detail,

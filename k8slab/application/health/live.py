@@ -32,7 +32,7 @@ from k8slab.domain.row_map import RowMap
 from k8slab.errors import UnknownName
 
 
-class PodNews:
+class PodFailurePoller:
     """Polls a health source for failed containers and passes them to `exited` for a restart.
 
     pods : supplies the `Pod` entities that are passed to the health source
@@ -98,12 +98,12 @@ class LiveHealth:
         self._state = state
         self._evictor = evictor
         self._probes: dict[int, Probes] = {}
-        for name, own in probes.items():
+        for name, workload_probes in probes.items():
             if name not in workloads.names:
                 raise UnknownName("workload", name, workloads.names, "In probes.")
             owner = workloads.owner(name)
-            workloads.set_ready_after(owner, ready_after(own, 0, f"probes of {name!r}"))
-            self._probes[owner] = own
+            workloads.set_ready_after(owner, ready_after(workload_probes, 0, f"probes of {name!r}"))
+            self._probes[owner] = workload_probes
         self.restarts = PodRestarts(
             state, sink, move_after=move_after, move=evictor.delete,
             restarted=lambda rows: self._monitor.restarted(rows),
@@ -114,7 +114,7 @@ class LiveHealth:
         )  # fmt: skip
         self._lifecycle = NodeLifecycleController(state, sink, evictor)
         self._monitor = NodeHealthMonitor(
-            state, heartbeats, sink, detector=detector, cordoned=self._cordoned, watchers=(self._told,)
+            state, heartbeats, sink, detector=detector, cordoned=self._cordoned, watchers=(self._on_node_health_change,)
         )
         self.controllers: tuple[ControllerPort, ...] = (self.prober, self._monitor, self._lifecycle)
 
@@ -137,7 +137,7 @@ class LiveHealth:
         for controller in (self.restarts, self.prober, self._monitor):
             controller.prepare_compaction(rows)
 
-    def _told(self, row: int, suspected: bool, now_ns: int) -> None:
+    def _on_node_health_change(self, row: int, suspected: bool, now_ns: int) -> None:
         if suspected:
             self._evictor.lose(row)
         else:

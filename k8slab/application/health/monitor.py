@@ -20,7 +20,7 @@ INTERVAL_S: Final = 10.0
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
-class _NoNews:
+class _NullHealthSource:
     """Default health source. It reports nothing, so only the stored state counts."""
 
     def failed_pods(self, running: Sequence[Pod], now_ns: int) -> Collection[str]:
@@ -70,11 +70,11 @@ class HealthMonitor:
         self._lock = lock_of(node_repo)
         self._on_pod_failure = on_pod_failure
         self._on_node_failure = on_node_failure
-        self._health: HealthSourcePort = health if health is not None else _NoNews()
+        self._health: HealthSourcePort = health if health is not None else _NullHealthSource()
         self._clock = clock if clock is not None else UtcTime()
         self._detector = detector if detector is not None else FixedTimeout(HEARTBEAT_TIMEOUT_NS)
         self._arrivals: dict[str, list[int]] = {}
-        self._told: set[tuple[str, int]] = set()
+        self._notified: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
         self._loop = BackgroundLoop(self.check, INTERVAL_S, "k8slab-health")
 
@@ -97,7 +97,7 @@ class HealthMonitor:
         except BaseException:
             # The callback failed, so report the pods that are still failed again at the next check.
             with self._lock:
-                self._told -= {(pod.pod_id, pod.restart_count) for pod in new}
+                self._notified -= {(pod.pod_id, pod.restart_count) for pod in new}
             raise
 
     def check_node_health(self) -> None:
@@ -105,7 +105,7 @@ class HealthMonitor:
 
         `on_node_failure` is called for each such node. The default deadline is 30 s after the last heartbeat.
         """
-        for node in self._fallen_silent():
+        for node in self._mark_unresponsive():
             if self._on_node_failure is not None:
                 self._on_node_failure(node)
 
@@ -122,10 +122,10 @@ class HealthMonitor:
 
     def _newly_failed(self) -> list[Pod]:
         with self._lock:
-            asked = LazyPods(lambda: [pod for pod in self._pods.list_pods() if pod.phase is PodPhase.RUNNING])
-            reported = set(self._health.failed_pods(asked, self._clock.now()))
+            candidates = LazyPods(lambda: [pod for pod in self._pods.list_pods() if pod.phase is PodPhase.RUNNING])
+            reported = set(self._health.failed_pods(candidates, self._clock.now()))
             if not reported and not self._reported and self._none_failed():
-                self._told = set()
+                self._notified = set()
                 return []
             pods = self._pods.list_pods()
             running = [pod for pod in pods if pod.phase is PodPhase.RUNNING]
@@ -137,8 +137,8 @@ class HealthMonitor:
                     pod.phase = PodPhase.FAILED
             self._reported = set()
             failed = {(pod.pod_id, pod.restart_count): pod for pod in pods if pod.phase is PodPhase.FAILED}
-            new = [pod for key, pod in failed.items() if key not in self._told]
-            self._told = set(failed)
+            new = [pod for key, pod in failed.items() if key not in self._notified]
+            self._notified = set(failed)
             return new
 
     def _none_failed(self) -> bool:
@@ -149,30 +149,30 @@ class HealthMonitor:
     def _forget_if_healed(self, pod: Pod) -> None:
         # A pod that was healed immediately can fail again before the next check, which is a new failure.
         with self._lock:
-            now = self._pods.get_pod(pod.pod_id)
-            if now is None or now.phase is not PodPhase.FAILED:
-                self._told = {key for key in self._told if key[0] != pod.pod_id}
+            stored = self._pods.get_pod(pod.pod_id)
+            if stored is None or stored.phase is not PodPhase.FAILED:
+                self._notified = {key for key in self._notified if key[0] != pod.pod_id}
 
-    def _fallen_silent(self) -> list[Node]:
+    def _mark_unresponsive(self) -> list[Node]:
         with self._lock:
             now = self._clock.now()
             nodes = self._nodes.list_nodes()
-            heard = set(self._health.heard_from(nodes, now))
-            silent = []
+            alive = set(self._health.heard_from(nodes, now))
+            unresponsive = []
             for node in nodes:
-                if node.node_id in heard:
+                if node.node_id in alive:
                     node.last_heartbeat = from_ns(now)
                     self._nodes.save_node(node)
-                self._hear(node)
-                if node.node_id not in heard and node.state is NodeState.READY and now > self._deadline(node):
+                self._record_heartbeat(node)
+                if node.node_id not in alive and node.state is NodeState.READY and now > self._deadline(node):
                     node.state = NodeState.NOT_READY
                     self._nodes.save_node(node)
-                    silent.append(node)
+                    unresponsive.append(node)
             known = {node.node_id for node in nodes}
             self._arrivals = {node_id: at for node_id, at in self._arrivals.items() if node_id in known}
-            return silent
+            return unresponsive
 
-    def _hear(self, node: Node) -> None:
+    def _record_heartbeat(self, node: Node) -> None:
         """Record the node's last heartbeat, keeping as many earlier ones as the detector uses."""
         arrivals = self._arrivals.setdefault(node.node_id, [])
         at_ns = to_ns(node.last_heartbeat)

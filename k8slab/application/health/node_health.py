@@ -19,7 +19,7 @@ from k8slab.domain.row_map import RowMap
 READY: Final = NODE_STATES.index(NodeState.READY)
 UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
-_NOBODY: Final = (np.zeros(0, dtype=np.int64),) * 3
+_NO_PODS: Final = (np.zeros(0, dtype=np.int64),) * 3
 Watcher = Callable[[int, bool, int], object]
 
 
@@ -39,7 +39,7 @@ class NodeHealthMonitor:
     heeds_nodes = False
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
     VERBS: Final = ("judge",)
-    MEMORY: Final = ("_before", "_since")
+    MEMORY: Final = ("_saved_readiness", "_since")
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class NodeHealthMonitor:
         self._truth = truth
         self._since: dict[int, int] = {}
         # Suspected node -> (pod rows, container start times, ready times), as last known to its kubelet.
-        self._before: dict[int, tuple[Ints, Ints, Ints]] = {}
+        self._saved_readiness: dict[int, tuple[Ints, Ints, Ints]] = {}
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._heartbeats.next_ns(now_ns)
@@ -76,7 +76,7 @@ class NodeHealthMonitor:
 
     def judge(self, row: int, suspects: bool, now_ns: int) -> None:
         """Mark a node as suspected or recovered, and notify the watchers."""
-        (self._suspect if suspects else self._trust)(row, now_ns)
+        (self._mark_unknown if suspects else self._mark_recovered)(row, now_ns)
         for watcher in self._watchers:
             watcher(row, suspects, now_ns)
 
@@ -84,58 +84,58 @@ class NodeHealthMonitor:
         """Set when these pods are ready (NEVER: not ready). On Unknown nodes, defer until recovery."""
         state = self._state
         nodes = state.pod_node[pod_rows]
-        silent = state.node_state[nodes] == UNKNOWN
-        if not silent.all():
-            state.set_ready(pod_rows[~silent], ready_ns)
-        for row in np.unique(nodes[silent]).tolist():
-            found = pod_rows[nodes == row]
-            pods, runs, ready = self._before.get(row, _NOBODY)
-            others = ~np.isin(pods, found)
-            self._before[row] = (
-                np.append(pods[others], found),
-                np.append(runs[others], state.pod_runs_ns[found]),
-                np.append(ready[others], np.full(len(found), ready_ns)),
+        unreachable = state.node_state[nodes] == UNKNOWN
+        if not unreachable.all():
+            state.set_ready(pod_rows[~unreachable], ready_ns)
+        for row in np.unique(nodes[unreachable]).tolist():
+            reported = pod_rows[nodes == row]
+            pods, runs, ready = self._saved_readiness.get(row, _NO_PODS)
+            others = ~np.isin(pods, reported)
+            self._saved_readiness[row] = (
+                np.append(pods[others], reported),
+                np.append(runs[others], state.pod_runs_ns[reported]),
+                np.append(ready[others], np.full(len(reported), ready_ns)),
             )
 
     def restarted(self, pod_rows: Ints) -> None:
         """Handle container restarts. Pods on Unknown nodes stay not ready until the node recovers."""
         state = self._state
-        unheard = pod_rows[state.node_state[state.pod_node[pod_rows]] == UNKNOWN]
-        if len(unheard):
-            ready_ns = state.pod_ready_ns[unheard]
-            state.set_ready(unheard, NEVER)
+        unreachable = pod_rows[state.node_state[state.pod_node[pod_rows]] == UNKNOWN]
+        if len(unreachable):
+            ready_ns = state.pod_ready_ns[unreachable]
+            state.set_ready(unreachable, NEVER)
             for at_ns in np.unique(ready_ns).tolist():
-                self.report(unheard[ready_ns == at_ns], at_ns)
+                self.report(unreachable[ready_ns == at_ns], at_ns)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods of unreachable nodes."""
-        for node, (pods, runs, ready) in self._before.items():
+        for node, (pods, runs, ready) in self._saved_readiness.items():
             kept = self._state.pod_alive[pods]
-            self._before[node] = rows.renumber(pods), runs[kept], ready[kept]
+            self._saved_readiness[node] = rows.renumber(pods), runs[kept], ready[kept]
 
-    def _suspect(self, row: int, now_ns: int) -> None:
+    def _mark_unknown(self, row: int, now_ns: int) -> None:
         state = self._state
         pods = state.pods_on(row)
         pods = pods[state.pod_ready_ns[pods] != NEVER]
-        self._before[row] = pods, state.pod_runs_ns[pods].copy(), state.pod_ready_ns[pods].copy()
+        self._saved_readiness[row] = pods, state.pod_runs_ns[pods].copy(), state.pod_ready_ns[pods].copy()
         state.set_node_state(row, UNKNOWN)
         if len(pods):
             state.set_ready(pods, NEVER)
-        self._tell(row, "Unknown", now_ns)
+        self._emit(row, "Unknown", now_ns)
 
-    def _trust(self, row: int, now_ns: int) -> None:
+    def _mark_recovered(self, row: int, now_ns: int) -> None:
         state = self._state
         cordoned = self._cordoned is not None and self._cordoned(row)
         state.set_node_state(row, CORDONED if cordoned else READY)
-        pods, runs, ready = self._before.pop(row, _NOBODY)
+        pods, runs, ready = self._saved_readiness.pop(row, _NO_PODS)
         # Skip pods that have left or restarted since; the code that did so has set their readiness.
         same = state.pod_alive[pods] & (state.pod_node[pods] == row) & (state.pod_runs_ns[pods] == runs)
         pods, ready = pods[same], np.maximum(ready[same], now_ns)
         for at_ns in np.unique(ready).tolist():
             state.set_ready(pods[ready == at_ns], at_ns)
-        self._tell(row, "Ready", now_ns)
+        self._emit(row, "Ready", now_ns)
 
-    def _tell(self, row: int, condition: str, now_ns: int) -> None:
+    def _emit(self, row: int, condition: str, now_ns: int) -> None:
         truth: Any = "" if self._truth is None else ("up" if self._truth(np.array([row]))[0] else "down")
         self._sink.emit(
             "health", time_ns=now_ns, detector=self._detector, node_row=row, pod_row=-1, condition=condition,

@@ -26,7 +26,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
     EvictionRates,
     ZoneDisruption,
     ZoneState,
-    disrupt,
+    evaluate_zones,
     zone_key,
 )
 from k8slab.domain.instants import SECOND_NS
@@ -70,8 +70,8 @@ class NodeLifecycleController:
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
-        "_changed", "_counts", "_due", "_evicting", "_numbers", "_pass_ns", "_queues", "_seen", "_states", "_timers",
-        "_evicted_ns", "_initial", "_were_silent", "_zone_of", "_zones",
+        "_changed", "_counts_in_zone", "_due", "_evicting", "_sequence", "_pass_ns", "_queues", "_seen", "_states", "_timers",
+        "_evicted_ns", "_initial", "_unhealthy_rows", "_zone_of", "_zones",
     )  # fmt: skip
 
     def __init__(
@@ -96,7 +96,7 @@ class NodeLifecycleController:
         self._daemons = daemons
         self._zones: list[str] = []
         self._zone_of = np.zeros(0, dtype=np.int64)
-        self._counts = np.zeros(0, dtype=np.bool_)
+        self._counts_in_zone = np.zeros(0, dtype=np.bool_)
         self._queues: dict[str, EvictionQueue] = {}
         self._changed: set[int] = set()
         self._pass_ns: int | None = None
@@ -104,23 +104,23 @@ class NodeLifecycleController:
         self._evicting: dict[int, Taints] = {}
         self._seen = state.version
         # Nodes that had NoExecute taints from the start; the journal may no longer record them.
-        self._initial = [row for row in self._there(state.node_alive) if _no_execute(self._taints(row))]
+        self._initial = [row for row in self._live_rows(state.node_alive) if _no_execute(self._taints(row))]
         # The journal has no relevant changes up to this version.
-        self._passed = 0
+        self._checked_version = 0
         # Eviction timers by node and pod, and a heap of due times. A heap entry is stale if the pod's timer has
         # changed.
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
         self._due: list[tuple[int, int, int, EvictionTimer, Ints]] = []
-        self._numbers = 0
+        self._sequence = 0
         self._evicted_ns: int | None = None
         # Start from the result that earlier passes would have had, because passes without changes are skipped.
-        self._know_nodes()
-        silent = self._silent()
-        found = disrupt(self._count(silent), {}, self._rates, self._threshold)
-        self._states = dict(found.states)
+        self._index_new_nodes()
+        unhealthy = self._unhealthy_mask()
+        disruption = evaluate_zones(self._count(unhealthy), {}, self._rates, self._threshold)
+        self._states = dict(disruption.states)
         # While no node is unhealthy, adding or removing nodes cannot change a zone's state.
-        self._were_silent = self._there(silent)
-        for zone, rate in found.rates.items():
+        self._unhealthy_rows = self._live_rows(unhealthy)
+        for zone, rate in disruption.rates.items():
             self._queues[zone] = EvictionQueue(rate)
 
     @property
@@ -130,7 +130,7 @@ class NodeLifecycleController:
 
     def heeds_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
         """Return whether adding this ready node is relevant. A normal zone stays normal."""
-        if self._were_silent and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
+        if self._unhealthy_rows and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
             return True
         return bool(_no_execute(taints))
 
@@ -139,7 +139,7 @@ class NodeLifecycleController:
     def changed(self, node_row: int, now_ns: int) -> None:
         """Record that a node's state or taints have changed."""
         self._changed.add(node_row)
-        self._pass_soon(now_ns)
+        self._schedule_pass(now_ns)
 
     def prepare_compaction(self, rows: RowMap, now_ns: int) -> None:
         """Read the rest of the journal and renumber the eviction timers."""
@@ -152,7 +152,7 @@ class NodeLifecycleController:
     # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._changed or self._initial or (self._state.version != self._passed and self._evicts_others()):
+        if self._changed or self._initial or (self._state.version != self._checked_version and self._has_relevant_changes()):
             return now_ns
         times = [] if self._pass_ns is None else [self._pass_ns]
         if self._due:
@@ -167,48 +167,48 @@ class NodeLifecycleController:
         for row in sorted(self._changed):
             if self._state.node_alive[row]:
                 self._taint_no_schedule(row)
-                self._watch(row, now_ns)
+                self._update_timers(row, now_ns)
         self._changed.clear()
         # Drop removed nodes, of which a simulated week can have thousands.
         self._evicting = {row: taints for row, taints in self._evicting.items() if self._state.node_alive[row]}
         self._read_journal(now_ns)
         if self._pass_ns is not None and self._pass_ns <= now_ns:
             self._pass_ns = None
-            self._pass(now_ns)
+            self._run_pass(now_ns)
         for zone in sorted(self._queues):
-            self._queues[zone].hand_out(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
+            self._queues[zone].process_due(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
         self._fire(now_ns)
         self._seen = self._state.version
 
     def _read_journal(self, now_ns: int) -> None:
-        done = self._state.record(self._seen)
+        record = self._state.record(self._seen)
         initial, self._initial = self._initial, []
-        for row in sorted({*initial, *self._concerned(done)}):
-            self._watch(row, now_ns)
-        if self._were_silent and self._may_tip_zones(done) and not self._is_as_passed():
-            self._pass_soon(now_ns)
+        for row in sorted({*initial, *self._affected_nodes(record)}):
+            self._update_timers(row, now_ns)
+        if self._unhealthy_rows and self._may_change_zones(record) and not self._matches_last_pass():
+            self._schedule_pass(now_ns)
 
     # -- Taints -------------------------------------------------------------------------------
 
     def _taint_no_schedule(self, row: int) -> None:
         taints = self._taints(row)
         cordoned = any(taint.key == UNSCHEDULABLE for taint in taints)
-        wanted = tuple(no_schedule_taints({"Ready": self._ready(row)}, taints, unschedulable=cordoned))
-        if wanted != taints:
-            self._state.update_node(row, taints=wanted)
+        desired = tuple(no_schedule_taints({"Ready": self._ready(row)}, taints, unschedulable=cordoned))
+        if desired != taints:
+            self._state.update_node(row, taints=desired)
 
     def _taint_no_execute(self, row: int, now_ns: int) -> bool:
         """Set the NoExecute taint for the node's readiness. Always return True."""
         if not self._state.node_alive[row]:
             return True
         taints = self._taints(row)
-        wanted = tuple(no_execute_taints(self._ready(row), taints))
+        desired = tuple(no_execute_taints(self._ready(row), taints))
         # Ignore the order, because other controllers may have appended taints.
-        if set(wanted) != set(taints):
-            self._state.update_node(row, taints=wanted)
-            added = [taint.key for taint in wanted if taint not in taints]
-            self._tell("TaintAdded" if added else "TaintRemoved", row, ", ".join(added), now_ns)
-            self._watch(row, now_ns)
+        if set(desired) != set(taints):
+            self._state.update_node(row, taints=desired)
+            added = [taint.key for taint in desired if taint not in taints]
+            self._emit("TaintAdded" if added else "TaintRemoved", row, ", ".join(added), now_ns)
+            self._update_timers(row, now_ns)
         return True
 
     def _ready(self, row: int) -> str:
@@ -219,79 +219,79 @@ class NodeLifecycleController:
 
     # -- Zones ----------------------------------------------------------------------------------
 
-    def _silent(self) -> np.ndarray:
+    def _unhealthy_mask(self) -> np.ndarray:
         state = self._state.node_state
         return np.asarray((state == UNKNOWN) | (state == NOT_READY))
 
-    def _there(self, rows: np.ndarray) -> list[int]:
+    def _live_rows(self, rows: np.ndarray) -> list[int]:
         found: list[int] = (rows & self._state.node_alive).nonzero()[0].tolist()
         return found
 
-    def _may_tip_zones(self, done: Record) -> bool:
+    def _may_change_zones(self, record: Record) -> bool:
         """Return whether added or removed nodes may have changed a zone's state."""
-        verbs = done.verb.tobytes()
-        came = done.node[done.verb == _ADDED].tolist() if _ADDED in verbs else ()
-        return _REMOVED in verbs or any(
-            self._ready(row) != "True" or self.heeds_node(self._state.node_labels(row), ()) for row in came
+        event_types = record.verb.tobytes()
+        added = record.node[record.verb == _ADDED].tolist() if _ADDED in event_types else ()
+        return _REMOVED in event_types or any(
+            self._ready(row) != "True" or self.heeds_node(self._state.node_labels(row), ()) for row in added
         )
 
-    def _is_as_passed(self) -> bool:
+    def _matches_last_pass(self) -> bool:
         """Return whether the unhealthy nodes and zone states match the last pass."""
-        self._know_nodes()
-        silent = self._silent()
-        found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
-        return found.states == self._states and self._there(silent) == self._were_silent
+        self._index_new_nodes()
+        unhealthy = self._unhealthy_mask()
+        disruption = evaluate_zones(self._count(unhealthy), self._states, self._rates, self._threshold)
+        return disruption.states == self._states and self._live_rows(unhealthy) == self._unhealthy_rows
 
-    def _pass_soon(self, now_ns: int) -> None:
+    def _schedule_pass(self, now_ns: int) -> None:
         # Round up to the next pass, which may be now. Queue tokens are also taken during a pass.
         at_ns = -(-now_ns // self._period_ns) * self._period_ns
         self._pass_ns = at_ns if self._pass_ns is None else min(self._pass_ns, at_ns)
 
-    def _pass(self, now_ns: int) -> None:
-        self._know_nodes()
-        silent = self._silent()
-        self._were_silent = self._there(silent)
-        for row in self._suspects(silent):
-            self._judge(row, bool(silent[row]), now_ns)
-        found = disrupt(self._count(silent), self._states, self._rates, self._threshold)
-        self._tell_zones(found, now_ns)
-        if found.step is DisruptionStep.ENTERED:
+    def _run_pass(self, now_ns: int) -> None:
+        self._index_new_nodes()
+        unhealthy = self._unhealthy_mask()
+        self._unhealthy_rows = self._live_rows(unhealthy)
+        for row in self._nodes_to_check(unhealthy):
+            self._update_node(row, bool(unhealthy[row]), now_ns)
+        disruption = evaluate_zones(self._count(unhealthy), self._states, self._rates, self._threshold)
+        self._emit_zone_changes(disruption, now_ns)
+        if disruption.step is DisruptionStep.ENTERED:
             # The controller itself is probably partitioned: cancel all evictions and empty the queues.
-            for row in self._suspects(silent):
-                self._acquit(row, now_ns)
+            for row in self._nodes_to_check(unhealthy):
+                self._mark_healthy(row, now_ns)
             # The next pass queues the nodes that are still unhealthy again, at rate 0.
             self._pass_ns = (now_ns // self._period_ns + 1) * self._period_ns
-        for zone, rate in found.rates.items():
+        for zone, rate in disruption.rates.items():
             self._queue(zone).swap_rate(rate, now_ns)
         # A zone without nodes is dropped, and starts afresh when it gets a node.
-        self._states = dict(found.states)
+        self._states = dict(disruption.states)
 
-    def _suspects(self, silent: np.ndarray) -> list[int]:
+    def _nodes_to_check(self, unhealthy: np.ndarray) -> list[int]:
         """Return the nodes that are unhealthy, queued, or have a readiness NoExecute taint."""
-        rows = silent.copy()
+        rows = unhealthy.copy()
         for row, taints in self._evicting.items():
             rows[row] |= tuple(no_execute_taints("True", taints)) != taints
         rows[[int(name) for queue in self._queues.values() for name in queue]] = True
-        return self._there(rows)
+        return self._live_rows(rows)
 
-    def _judge(self, row: int, silent: bool, now_ns: int) -> None:
-        if not silent:
-            self._acquit(row, now_ns)
+    def _update_node(self, row: int, unhealthy: bool, now_ns: int) -> None:
+        if not unhealthy:
+            self._mark_healthy(row, now_ns)
             return
-        marked = no_execute_taints("True", self._taints(row))
-        if len(marked) != len(self._taints(row)):
+        untainted = no_execute_taints("True", self._taints(row))
+        if len(untainted) != len(self._taints(row)):
             self._taint_no_execute(row, now_ns)  # swapping taints is not rate-limited
         else:
             self._queue(self._zone(row)).add(str(row), now_ns)
 
-    def _acquit(self, row: int, now_ns: int) -> None:
+    def _mark_healthy(self, row: int, now_ns: int) -> None:
         self._queue(self._zone(row)).remove(str(row))
         taints = self._taints(row)
         cleared = tuple(no_execute_taints("True", taints))
         if cleared != taints:
             self._state.update_node(row, taints=cleared)
-            self._tell("TaintRemoved", row, "", now_ns)
-            self._watch(row, now_ns)
+            self._emit("TaintRemoved", row, "", now_ns)
+            self._update_timers(row, now_ns)
 
     def _queue(self, zone: str) -> EvictionQueue:
         if zone not in self._queues:
@@ -301,29 +301,29 @@ class NodeLifecycleController:
     def _zone(self, row: int) -> str:
         return self._zones[int(self._zone_of[row])]
 
-    def _count(self, silent: np.ndarray) -> dict[str, tuple[int, int]]:
+    def _count(self, unhealthy: np.ndarray) -> dict[str, tuple[int, int]]:
         """Return zone -> (ready, not ready)."""
-        counted = self._state.node_alive & self._counts
-        lost = np.bincount(self._zone_of[counted & silent], minlength=len(self._zones)).tolist()
-        there = [int(np.count_nonzero(counted & (self._zone_of == code))) for code in range(len(self._zones))]
-        return {zone: (nodes - out, out) for zone, nodes, out in zip(self._zones, there, lost, strict=True)}
+        counted = self._state.node_alive & self._counts_in_zone
+        not_ready = np.bincount(self._zone_of[counted & unhealthy], minlength=len(self._zones)).tolist()
+        totals = [int(np.count_nonzero(counted & (self._zone_of == code))) for code in range(len(self._zones))]
+        return {zone: (nodes - down, down) for zone, nodes, down in zip(self._zones, totals, not_ready, strict=True)}
 
-    def _know_nodes(self) -> None:
+    def _index_new_nodes(self) -> None:
         known, count = len(self._zone_of), self._state.node_count
         if known == count:
             return
         index = {zone: code for code, zone in enumerate(self._zones)}
         zone_of, counts = [], []
         for row in range(known, count):
-            own = self._state.node_labels(row)
-            zone_of.append(index.setdefault(zone_key(own), len(index)))
-            counts.append(not excluded_from_disruption(own))
+            labels = self._state.node_labels(row)
+            zone_of.append(index.setdefault(zone_key(labels), len(index)))
+            counts.append(not excluded_from_disruption(labels))
         self._zones = list(index)
-        self._zone_of, self._counts = np.append(self._zone_of, zone_of), np.append(self._counts, counts)
+        self._zone_of, self._counts_in_zone = np.append(self._zone_of, zone_of), np.append(self._counts_in_zone, counts)
 
     # -- Taint-based eviction ---------------------------------------------------------------------
 
-    def _evicts_others(self) -> bool:
+    def _has_relevant_changes(self) -> bool:
         """Return whether unread journal entries need this controller to run.
 
         They do if NoExecute taints changed, if pods were bound to nodes with such taints, or if nodes were added or
@@ -331,27 +331,27 @@ class NodeLifecycleController:
         """
         version = self._state.version
         if version > self._seen:
-            done = self._state.record(max(self._seen, self._passed))
-            if (self._were_silent and self._may_tip_zones(done)) or self._concerned(done):
+            record = self._state.record(max(self._seen, self._checked_version))
+            if (self._unhealthy_rows and self._may_change_zones(record)) or self._affected_nodes(record):
                 return True
-        self._passed = version
+        self._checked_version = version
         return False
 
-    def _concerned(self, done: Record) -> list[int]:
+    def _affected_nodes(self, record: Record) -> list[int]:
         """Return the nodes whose NoExecute taints changed, or that have some and got pods."""
-        verbs = done.verb.tobytes()
+        event_types = record.verb.tobytes()
         found: set[int] = set()
-        if _ADDED in verbs or _UPDATED in verbs:
+        if _ADDED in event_types or _UPDATED in event_types:
             found.update(
                 row
-                for row in {*done.node[(done.verb == _ADDED) | (done.verb == _UPDATED)].tolist()}
+                for row in {*record.node[(record.verb == _ADDED) | (record.verb == _UPDATED)].tolist()}
                 if self._state.node_alive[row] and _no_execute(self._taints(row)) != self._evicting.get(row, ())
             )
-        if self._evicting and not self._evicting.keys().isdisjoint(done.node.tolist()):
-            found.update(self._evicting.keys() & done.node[done.verb == _BOUND].tolist())
+        if self._evicting and not self._evicting.keys().isdisjoint(record.node.tolist()):
+            found.update(self._evicting.keys() & record.node[record.verb == _BOUND].tolist())
         return sorted(found)
 
-    def _watch(self, row: int, now_ns: int) -> None:
+    def _update_timers(self, row: int, now_ns: int) -> None:
         """Create, keep or cancel the eviction timers of a node's pods."""
         taints = _no_execute(self._taints(row))
         before = self._timers.pop(row, {})
@@ -363,29 +363,29 @@ class NodeLifecycleController:
         pods = state.pods_on(row)
         pods = pods[state.pod_leaving[pods] == 0]
         # A pod that was unbound and bound again gets a new timer.
-        came = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
-        before = {pod: timer for pod, timer in before.items() if came.get(pod, now_ns) <= timer.created_ns}
+        bound_ns = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
+        before = {pod: timer for pod, timer in before.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}
         tolerations = state.pod_columns(pods).tolerations
         daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
         timers: dict[int, EvictionTimer] = {}
         groups: dict[EvictionTimer, list[int]] = {}
-        known: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
+        cache: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
         for pod, code, is_daemon in zip(pods.tolist(), tolerations.codes.tolist(), daemon, strict=True):
             case = code, is_daemon, before.get(pod)
-            if case not in known:
-                own = tolerations.values[code] if code >= 0 else ()
-                known[case] = eviction_timer(
-                    taints, admitted_tolerations(own, daemon_set=is_daemon), before.get(pod), now_ns
+            if case not in cache:
+                declared = tolerations.values[code] if code >= 0 else ()
+                cache[case] = eviction_timer(
+                    taints, admitted_tolerations(declared, daemon_set=is_daemon), before.get(pod), now_ns
                 )
-            timer = known[case]
+            timer = cache[case]
             if timer is not None:
-                timers[pod] = timer = self._paced(timer, came[pod])
+                timers[pod] = timer = self._paced(timer, bound_ns[pod])
                 if timer != before.get(pod):
                     groups.setdefault(timer, []).append(pod)
         self._timers[row] = timers
         for timer, group in groups.items():
-            self._numbers += 1
-            entry = (timer.fires_ns, self._numbers, row, timer, np.array(group, dtype=np.int64))
+            self._sequence += 1
+            entry = (timer.fires_ns, self._sequence, row, timer, np.array(group, dtype=np.int64))
             heapq.heappush(self._due, entry)
 
     def _paced(self, timer: EvictionTimer, bound_ns: int) -> EvictionTimer:
@@ -398,22 +398,22 @@ class NodeLifecycleController:
         while self._due and self._due[0][0] <= now_ns:
             _, _, row, timer, pods = heapq.heappop(self._due)
             timers = self._timers.get(row, {})
-            mine = np.array([pod for pod in pods.tolist() if timers.get(pod) == timer], dtype=np.int64)
-            here = mine[self._state.pod_node[mine] == row]
+            due_pods = np.array([pod for pod in pods.tolist() if timers.get(pod) == timer], dtype=np.int64)
+            still_bound = due_pods[self._state.pod_node[due_pods] == row]
             keys = ", ".join(taint.key for taint in _no_execute(self._taints(row)))
-            self._evictor.delete(here, f"taint {keys}", now_ns)
-            if len(here):
+            self._evictor.delete(still_bound, f"taint {keys}", now_ns)
+            if len(still_bound):
                 self._evicted_ns = now_ns
 
     # -- Events -------------------------------------------------------------------------------------
 
-    def _tell_zones(self, found: ZoneDisruption, now_ns: int) -> None:
-        for zone, state in found.states.items():
+    def _emit_zone_changes(self, disruption: ZoneDisruption, now_ns: int) -> None:
+        for zone, state in disruption.states.items():
             if self._states.get(zone) is not state:
-                rate = f", {found.rates[zone]:g} nodes/s" if zone in found.rates else ""
-                self._tell("ZoneState", -1, f"{zone or 'no zone'}: {state.value}{rate}", now_ns)
+                rate = f", {disruption.rates[zone]:g} nodes/s" if zone in disruption.rates else ""
+                self._emit("ZoneState", -1, f"{zone or 'no zone'}: {state.value}{rate}", now_ns)
 
-    def _tell(self, event: str, row: int, detail: str, now_ns: int) -> None:
+    def _emit(self, event: str, row: int, detail: str, now_ns: int) -> None:
         self._sink.emit(
             "events", time_ns=now_ns, controller=self.name, event=event, pod_row=-1, node_row=row, detail=detail
         )

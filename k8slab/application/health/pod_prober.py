@@ -17,7 +17,7 @@ from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
-from k8slab.domain.health.probe_times import Life, Probes, verdicts
+from k8slab.domain.health.probe_times import ContainerHistory, Probes, predict_probe_outcome
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
@@ -26,18 +26,18 @@ from k8slab.errors import InputError
 KILLED: Final = 137
 
 
-def ready_after(probes: Probes, answers_after_ns: int, where: str) -> int:
+def ready_after(probes: Probes, startup_ns: int, where: str) -> int:
     """Return the time from a healthy container's start until it is ready, given its startup time.
 
     Raises InputError if the probes would kill every container.
     """
-    found = verdicts(probes, Life(0, 0, answers_after_ns))
-    if found.killer is not None:
+    outcome = predict_probe_outcome(probes, ContainerHistory(0, 0, startup_ns))
+    if outcome.killed_by is not None:
         raise InputError(
-            f"{where}: the {found.killer.value} probe kills every container after {found.kills_ns / 1e9:g} s, but the "
-            f"application responds only after {answers_after_ns / 1e9:g} s; increase the initial delay"
+            f"{where}: the {outcome.killed_by.value} probe kills every container after {outcome.kills_ns / 1e9:g} s, but the "
+            f"application responds only after {startup_ns / 1e9:g} s; increase the initial delay"
         )
-    return found.ready[0][0] if found.ready else 0
+    return outcome.ready[0][0] if outcome.ready else 0
 
 
 class PodProber:
@@ -57,7 +57,7 @@ class PodProber:
     heeds_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("fall_ill", "get_well", "run_once")
-    MEMORY: Final = ("_due", "_ill", "_numbers", "_plan")
+    MEMORY: Final = ("_due", "_unhealthy", "_sequence", "_plan")
 
     def __init__(
         self,
@@ -79,28 +79,28 @@ class PodProber:
         # Heap of (time, plan number, pod row, container start, action). Only a pod's latest plan is valid.
         self._due: list[tuple[int, int, int, int, str]] = []
         self._plan: dict[int, int] = {}
-        self._ill: dict[int, tuple[int, int]] = {}
-        self._numbers = 0
+        self._unhealthy: dict[int, tuple[int, int]] = {}
+        self._sequence = 0
 
     def fall_ill(self, pod_rows: Ints, now_ns: int, well_ns: int = NEVER) -> None:
         """Make these pods fail their probes from now until `well_ns`, or until they are restarted."""
         for row in self._running(pod_rows, now_ns):
-            self._ill[row] = now_ns, well_ns
-            self._foresee(row, now_ns)
+            self._unhealthy[row] = now_ns, well_ns
+            self._plan_transitions(row, now_ns)
 
     def get_well(self, pod_rows: Ints, now_ns: int) -> None:
         """Make these pods pass their probes again."""
         for row in self._running(pod_rows, now_ns):
-            if row in self._ill:
-                self._ill[row] = self._ill[row][0], now_ns
-                self._foresee(row, now_ns)
+            if row in self._unhealthy:
+                self._unhealthy[row] = self._unhealthy[row][0], now_ns
+                self._plan_transitions(row, now_ns)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that fail their probes."""
-        self._plan, self._ill = rows.rekey(self._plan), rows.rekey(self._ill)
+        self._plan, self._unhealthy = rows.rekey(self._plan), rows.rekey(self._unhealthy)
         self._due = sorted(
-            (at_ns, number, rows[row], start_ns, what)
-            for at_ns, number, row, start_ns, what in self._due
+            (at_ns, number, rows[row], start_ns, action)
+            for at_ns, number, row, start_ns, action in self._due
             if row in rows
         )
 
@@ -109,52 +109,52 @@ class PodProber:
 
     def run_once(self, now_ns: int) -> None:
         state = self._state
-        happens: dict[str, list[int]] = {}
+        rows_by_action: dict[str, list[int]] = {}
         while self._due and self._due[0][0] <= now_ns:
-            _, number, row, start_ns, what = heapq.heappop(self._due)
-            same = state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns
-            if self._plan.get(row) == number and same:
-                happens.setdefault(what, []).append(row)
-        for what, rows in sorted(happens.items()):
-            self._do(what, np.array(sorted(rows), dtype=np.int64), now_ns)
+            _, number, row, start_ns, action = heapq.heappop(self._due)
+            same_container = state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns
+            if self._plan.get(row) == number and same_container:
+                rows_by_action.setdefault(action, []).append(row)
+        for action, rows in sorted(rows_by_action.items()):
+            self._apply(action, np.array(sorted(rows), dtype=np.int64), now_ns)
 
-    def _do(self, what: str, rows: Ints, now_ns: int) -> None:
+    def _apply(self, action: str, rows: Ints, now_ns: int) -> None:
         if self._down is not None:
             rows = rows[~self._down(self._state.pod_node[rows])]
             if not len(rows):
                 return
-        if what in ("ready", "unready"):
-            self._report(rows, now_ns if what == "ready" else NEVER)
+        if action in ("ready", "unready"):
+            self._report(rows, now_ns if action == "ready" else NEVER)
             self._sink.emit(
                 "health", time_ns=now_ns, detector="readiness", node_row=self._state.pod_node[rows].astype(np.int64),
-                pod_row=rows, condition="Ready" if what == "ready" else "NotReady", truth="", since_ns=now_ns,
+                pod_row=rows, condition="Ready" if action == "ready" else "NotReady", truth="", since_ns=now_ns,
                 reason="readiness probe",
             )  # fmt: skip
             return
         for row in rows.tolist():
-            self._ill.pop(row, None)
-        self._restarts.exited(rows, f"{what} probe failed", now_ns, KILLED)
+            self._unhealthy.pop(row, None)
+        self._restarts.exited(rows, f"{action} probe failed", now_ns, KILLED)
 
     def _running(self, pod_rows: Ints, now_ns: int) -> list[int]:
         state = self._state
         rows = pod_rows[state.pod_alive[pod_rows] & (state.pod_node[pod_rows] >= 0)]
         return [int(row) for row in rows[state.pod_runs_ns[rows] <= now_ns]]
 
-    def _foresee(self, row: int, now_ns: int) -> None:
+    def _plan_transitions(self, row: int, now_ns: int) -> None:
         """Schedule a pod's future probe transitions, replacing any earlier plan."""
         probes = self._probes_of(row)
         if probes is None:
             return
         state = self._state
         start_ns = int(state.pod_runs_ns[row])
-        ill_ns, well_ns = self._ill[row]
-        life = Life(int(state.pod_started[row]), start_ns, start_ns + self._startup(row), ill_ns, well_ns)
-        found = verdicts(probes, life)
-        self._numbers += 1
-        self._plan[row] = self._numbers
-        for at_ns, ready in found.ready:
+        unhealthy_ns, well_ns = self._unhealthy[row]
+        history = ContainerHistory(int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, well_ns)
+        outcome = predict_probe_outcome(probes, history)
+        self._sequence += 1
+        self._plan[row] = self._sequence
+        for at_ns, ready in outcome.ready:
             # Transitions before the pod became unhealthy have already been applied.
-            if at_ns >= now_ns and at_ns >= ill_ns:
-                heapq.heappush(self._due, (at_ns, self._numbers, row, start_ns, "ready" if ready else "unready"))
-        if found.killer is not None and found.kills_ns >= now_ns:
-            heapq.heappush(self._due, (found.kills_ns, self._numbers, row, start_ns, found.killer.value))
+            if at_ns >= now_ns and at_ns >= unhealthy_ns:
+                heapq.heappush(self._due, (at_ns, self._sequence, row, start_ns, "ready" if ready else "unready"))
+        if outcome.killed_by is not None and outcome.kills_ns >= now_ns:
+            heapq.heappush(self._due, (outcome.kills_ns, self._sequence, row, start_ns, outcome.killed_by.value))

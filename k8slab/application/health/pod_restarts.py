@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, moves_on, restart_after_exit
+from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, restart_after_exit, should_reschedule
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
@@ -62,10 +62,10 @@ class PodRestarts:
         rows = rows[state.pod_runs_ns[rows] <= now_ns]
         if self._move_after is not None and self._move is not None:
             counts = state.pod_restarts[rows].tolist()
-            tired = np.array([moves_on(count, self._move_after) for count in counts], dtype=np.bool_)
-            if tired.any():
-                self._move(rows[tired], reason, now_ns)
-            rows = rows[~tired]
+            exhausted = np.array([should_reschedule(count, self._move_after) for count in counts], dtype=np.bool_)
+            if exhausted.any():
+                self._move(rows[exhausted], reason, now_ns)
+            rows = rows[~exhausted]
         policies = self._policy_of(rows) if self._policy_of is not None else ["Always"] * len(rows)
         at = [self._decide(row, policy, exit_code, now_ns) for row, policy in zip(rows.tolist(), policies, strict=True)]
         self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code)
@@ -76,8 +76,8 @@ class PodRestarts:
 
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:
         bound_ns = int(self._state.pod_started[row])
-        kept = self._entries.get(row)
-        entry = kept[0] if kept is not None and kept[1] == bound_ns else None
+        stored = self._entries.get(row)
+        entry = stored[0] if stored is not None and stored[1] == bound_ns else None
         decision = restart_after_exit(self._backoff, entry, policy, exit_code, now_ns)
         if decision.at_ns is None:
             self._entries.pop(row, None)
@@ -88,21 +88,21 @@ class PodRestarts:
 
     def _apply(self, rows: Ints, at_ns: Ints, reason: str, now_ns: int, exit_code: int) -> None:
         state = self._state
-        over = at_ns == NEVER
+        finished = at_ns == NEVER
         nodes = state.pod_node[rows].astype(np.int64)
-        for at in np.unique(at_ns[~over]).tolist():
-            which = at_ns == at
-            state.restart(rows[which], at)
+        for at in np.unique(at_ns[~finished]).tolist():
+            selected = at_ns == at
+            state.restart(rows[selected], at)
             wait = (at - now_ns) / SECOND_NS
             detail = f"CrashLoopBackOff, {wait:g} s" if wait else ""
-            self._tell("restart", reason, rows[which], nodes[which], detail, now_ns)
+            self._emit("restart", reason, rows[selected], nodes[selected], detail, now_ns)
         if self._restarted is not None:
-            self._restarted(rows[~over])
-        if over.any():
-            state.finish(rows[over], _SUCCEEDED if exit_code == 0 else _FAILED)
-            self._tell("end", reason, rows[over], nodes[over], f"exit code {exit_code}", now_ns)
+            self._restarted(rows[~finished])
+        if finished.any():
+            state.finish(rows[finished], _SUCCEEDED if exit_code == 0 else _FAILED)
+            self._emit("end", reason, rows[finished], nodes[finished], f"exit code {exit_code}", now_ns)
 
-    def _tell(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
+    def _emit(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
         self._sink.emit(
             "healing", time_ns=now_ns, action=action, reason=reason, pod_row=rows, node_row=nodes, success=True,
             detail=detail,

@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from k8slab.application.disruption.budgets import Budget
-from k8slab.application.disruption.draining import Draining
+from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.disruption.evictor import GRACE_NS
 from k8slab.application.runtime.ledger import Ledger, state_of, update
-from k8slab.domain.health.restart_backoff import moves_on
+from k8slab.domain.health.restart_backoff import should_reschedule
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase, SelfHealingEvent
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
@@ -59,9 +59,9 @@ class SelfHealer:
         self._ledger = Ledger(pod_repo, node_repo)
         self._clock = clock if clock is not None else UtcTime()
         state = state_of(node_repo)
-        self.draining: Draining | None = None
+        self.draining: NodeDrainer | None = None
         if state is not None and state is state_of(pod_repo):
-            self.draining = Draining(state, self.record_healing_event, budgets, grace_ns=grace_ns)
+            self.draining = NodeDrainer(state, self.record_healing_event, budgets, grace_ns=grace_ns)
         self._events: deque[SelfHealingEvent] = deque(maxlen=EVENTS_KEPT)
         self._recorded = 0
 
@@ -97,7 +97,7 @@ class SelfHealer:
                 update(pod, stored)
                 return
             node_id = pod.node_id
-            if not moves_on(pod.restart_count, MAX_RESTARTS) and self._can_restart_on(node_id):
+            if not should_reschedule(pod.restart_count, MAX_RESTARTS) and self._can_restart_on(node_id):
                 self._restart(pod)
                 self._record("pod_failure", pod, node_id, "failed", f"restart {pod.restart_count} of {MAX_RESTARTS}")
             else:
@@ -147,7 +147,7 @@ class SelfHealer:
         InputError
             If the two repositories do not share a `ClusterState`.
         """
-        self._drains().begin(node.node_id, reason, self._clock.now())
+        self._require_draining().begin(node.node_id, reason, self._clock.now())
         stored = self._ledger.nodes.get_node(node.node_id)
         if stored is not None:
             update(node, stored)
@@ -180,7 +180,7 @@ class SelfHealer:
         InputError
             If the two repositories do not share a `ClusterState`.
         """
-        return self._drains().lasts(node.node_id)
+        return self._require_draining().in_progress(node.node_id)
 
     def uncordon_node(self, node: Node) -> None:
         """Stop draining a node and make it schedulable again.
@@ -197,12 +197,12 @@ class SelfHealer:
         InputError
             If the two repositories do not share a `ClusterState`.
         """
-        self._drains().end(node.node_id, self._clock.now())
+        self._require_draining().end(node.node_id, self._clock.now())
         stored = self._ledger.nodes.get_node(node.node_id)
         if stored is not None:
             update(node, stored)
 
-    def _drains(self) -> Draining:
+    def _require_draining(self) -> NodeDrainer:
         if self.draining is None:
             raise InputError(
                 "cannot drain: disruption budgets need pod and node repositories that share a state; "
@@ -241,15 +241,15 @@ class SelfHealer:
     def _can_restart_on(self, node_id: str) -> bool:
         node = self._ledger.nodes.get_node(node_id) if node_id else None
         # A node that is not in this repository may belong to another adapter, so assume that it is healthy.
-        away = node is not None and node.state in (NodeState.NOT_READY, NodeState.UNKNOWN)
-        return bool(node_id) and not away
+        unhealthy = node is not None and node.state in (NodeState.NOT_READY, NodeState.UNKNOWN)
+        return bool(node_id) and not unhealthy
 
     def _restart(self, pod: Pod) -> None:
         restarted = replace(pod, restart_count=pod.restart_count + 1, last_restart=from_ns(self._clock.now()))
         self._ledger.assign(restarted, pod.node_id)
         update(pod, restarted)
 
-    def _record(self, event_type: str, pod: Pod, node_id: str, what: str, action: str) -> None:
+    def _record(self, event_type: str, pod: Pod, node_id: str, description: str, action: str) -> None:
         self._recorded += 1
         self.record_healing_event(
             SelfHealingEvent(
@@ -258,7 +258,7 @@ class SelfHealer:
                 event_type=event_type,
                 pod_id=pod.pod_id,
                 node_id=node_id,
-                description=f"pod {pod.name} {what}",
+                description=f"pod {pod.name} {description}",
                 action_taken=action,
                 success=True,
                 metadata={"restart_count": pod.restart_count},

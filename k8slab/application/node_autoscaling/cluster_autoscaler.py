@@ -15,14 +15,14 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
-from k8slab.application.node_autoscaling.feasibility import Fits
-from k8slab.application.node_autoscaling.new_pod_delay import YoungPods
+from k8slab.application.node_autoscaling.cluster_snapshot import NO_RESERVATIONS, ClusterSnapshot, Reservations
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
+from k8slab.application.node_autoscaling.new_pod_delay import NewPodDelay
 from k8slab.application.node_autoscaling.node_deletion import DeletionTimes, NodeDeletion
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.application.node_autoscaling.running_pods import PodKinds
-from k8slab.application.node_autoscaling.scale_down import ScaleDown, ScaleDownRules
-from k8slab.application.node_autoscaling.scale_up import ScaleUp, ScaleUpLimits, ScaleUpPlan
+from k8slab.application.node_autoscaling.running_pods import DrainClassifier
+from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner, ScaleDownRules
+from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits, ScaleUpPlan, ScaleUpPlanner
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -30,14 +30,14 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.kernels.runtime.fast_forward_columns import NO_ARREARS, NO_ROUNDS, Arrears, Rounds
+from k8slab.kernels.runtime.fast_forward_columns import NO_DEFERRED_SCANS, NO_SCANS, DeferredScans, ScanSchedule
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import filters_only
 from k8slab.units import counted
 
 # The maximum number of scans in one fast-forward interval. Pod completions are prepared for the whole interval, so a
 # longer one wastes more work when an early scan ends it.
-_ROUNDS_AHEAD: Final = 48
+_MAX_SCANS_AHEAD: Final = 48
 
 
 @dataclass(frozen=True)
@@ -91,9 +91,9 @@ class ClusterAutoscaler:
         sink: EventSinkPort,
         policy: Policy,
         *,
-        waiting: Callable[[], Ints],
-        choose: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
-        running: PodKinds,
+        unschedulable: Callable[[], Ints],
+        expander: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
+        classifier: DrainClassifier,
         evictor: Evictor,
         budgets: DisruptionBudgets,
         config: AutoscalerConfig | None = None,
@@ -104,29 +104,29 @@ class ClusterAutoscaler:
         self._state = state
         self._provider = provider
         self._sink = sink
-        self._waiting = waiting
-        self._running = running
+        self._unschedulable = unschedulable
+        self._classifier = classifier
         self._backoff = GroupBackoff()
-        tries = filters_only(policy, scoring=config.scoring)
-        self._fits = Fits(tries, state, [group.template for group in provider.groups], provider.group_of)
-        self._snapshot = ClusterSnapshot(state, provider, self._fits, running)
-        self._up = ScaleUp(
-            state, provider, self._fits, self._snapshot, tries, self._backoff, choose, config.limits,
-            YoungPods(state, config.new_pod_delay_ns),
+        trial_policy = filters_only(policy, scoring=config.scoring)
+        self._feasibility = FeasibilityCache(trial_policy, state, [group.template for group in provider.groups], provider.group_of)
+        self._snapshot = ClusterSnapshot(state, provider, self._feasibility, classifier)
+        self._up = ScaleUpPlanner(
+            state, provider, self._feasibility, self._snapshot, trial_policy, self._backoff, expander, config.limits,
+            NewPodDelay(state, config.new_pod_delay_ns),
         )  # fmt: skip
-        self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, running, config.times)
-        self._down = ScaleDown(
-            state, provider, self._fits, self._snapshot, tries, running, budgets, config.rules, self._deletion.gone
+        self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, classifier, config.times)
+        self._down = ScaleDownPlanner(
+            state, provider, self._feasibility, self._snapshot, trial_policy, classifier, budgets, config.rules, self._deletion.deleting_nodes
         )
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
-        self._told: dict[int, str] = {}
+        self._reported: dict[int, str] = {}
         # By group: requested nodes that had neither joined nor failed at the last check.
-        self._asked: dict[int, int] = {}
-        self._no_down_before_ns = 0
+        self._requested: dict[int, int] = {}
+        self._cooldown_until_ns = 0
         self._halted = False
         # Whether the state is unchanged since unneeded nodes were last computed, and whether scans are deferred.
-        self._is_as_seen = self._looks_later = False
-        self._arrears = NO_ARREARS
+        self._is_unneeded_current = self._defers_scans = False
+        self._deferred = NO_DEFERRED_SCANS
 
     @property
     def unneeded(self) -> dict[str, int]:
@@ -136,87 +136,87 @@ class ClusterAutoscaler:
     @property
     def nodes(self) -> int:
         """The number of nodes at the time of the current scan."""
-        return self._snapshot.counts().there
+        return self._snapshot.counts().total
 
     @property
     def heeds_pods_on(self) -> list[int]:
         """The nodes being deleted. Their pods are watched so that each node is removed once it is empty."""
-        return self._deletion.gone()
+        return self._deletion.deleting_nodes()
 
     def next_ns(self, now_ns: int) -> int | None:
         deletion_ns = self._deletion.next_ns()
         tick_ns = self._ticks.next_ns
         return tick_ns if deletion_ns is None else min(tick_ns, deletion_ns)
 
-    def rounds(self, now_ns: int) -> Rounds | None:
+    def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
         """Return the schedule of the next scans if they can be deferred or skipped, and None otherwise.
 
         A scan can be skipped while no pod is pending and no node is eligible for scale-down.
         """
         self._catch_up()
         counts = self._snapshot.counts()
-        if self._halted or self._too_many(counts.unready, counts.there):
+        if self._halted or self._too_many_unready(counts.unready, counts.total):
             return None
         next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
         before_ns = min(
-            self._deletion.acts_ns(), self._provider.gives_up_ns(self._config.provision_ns),
-            next_ns + _ROUNDS_AHEAD * every_ns,
+            self._deletion.next_action_ns(), self._provider.next_failure_ns(self._config.provision_ns),
+            next_ns + _MAX_SCANS_AHEAD * every_ns,
         )  # fmt: skip
-        self._looks_later = self._down.may_look_later
-        if self._looks_later:
-            return self._rounds_in_arrears(before_ns)
+        self._defers_scans = self._down.can_defer
+        if self._defers_scans:
+            return self._deferred_schedule(before_ns)
         # The pods of a draining node may trigger a scale-up.
-        if not self._is_as_seen or len(self._waiting()) or self._deletion.in_progress()[1]:
+        if not self._is_unneeded_current or len(self._unschedulable()) or self._deletion.in_progress()[1]:
             return None
-        idle = self._down.idle_at_most(self._up.sizes())
-        return None if idle is None else Rounds(next_ns, every_ns, min(before_ns, self._down.tries_again_ns()), *idle)
+        thresholds = self._down.eligibility_thresholds(self._up.sizes())
+        return None if thresholds is None else ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
 
-    def _rounds_in_arrears(self, before_ns: int) -> Rounds | None:
+    def _deferred_schedule(self, before_ns: int) -> ScanSchedule | None:
         """Return a schedule of deferred scans, or None if they cannot be deferred.
 
         Until a node is due for deletion, the only effect of a scan is to request nodes that join later.
         """
         next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
-        kept_ns = max(next_ns, self._no_down_before_ns)
-        if kept_ns < before_ns:
-            due_ns = self._down.due_from_ns(next_ns, self._up.sizes(), self._deletion.by_group())
-            due_ns = max(kept_ns, due_ns)
+        cooldown_ns = max(next_ns, self._cooldown_until_ns)
+        if cooldown_ns < before_ns:
+            due_ns = self._down.earliest_deletion_ns(next_ns, self._up.sizes(), self._deletion.by_group())
+            due_ns = max(cooldown_ns, due_ns)
             before_ns = min(before_ns, due_ns + (next_ns - due_ns) % every_ns)
         if before_ns <= next_ns:
-            return Rounds(next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared)
+            return ScanSchedule(next_ns, every_ns, before_ns, NO_SCANS.threshold, NO_SCANS.resources)
         # The scale-down cooldown caps the deferral, because a group that grows above its minimum may shrink again. An
         # atomic group rules deferral out, because it can request more than one node per pod.
-        boot_ns = np.minimum(self._provider.soonest_boots(), self._config.delay_after_add_ns)
+        boot_ns = np.minimum(self._provider.min_boot_times(), self._config.delay_after_add_ns)
         if not self._config.delay_after_add_ns or any(group.all_or_nothing for group in self._provider.groups):
             boot_ns = boot_ns[:0]
         displaced = len(self._deletion.displaced())
-        if len(self._waiting()) + displaced > len(boot_ns):
+        if len(self._unschedulable()) + displaced > len(boot_ns):
             return None
-        self._arrears = Arrears(boot_ns, displaced, np.zeros((2, len(boot_ns)), dtype=np.int64))
-        return Rounds(
-            next_ns, every_ns, before_ns, NO_ROUNDS.most, NO_ROUNDS.shared, upcoming=self._up.upcoming(),
-            arrears=self._arrears,
+        self._deferred = DeferredScans(boot_ns, displaced, np.zeros((2, len(boot_ns)), dtype=np.int64))
+        return ScanSchedule(
+            next_ns, every_ns, before_ns, NO_SCANS.threshold, NO_SCANS.resources, upcoming=self._up.upcoming(),
+            deferred=self._deferred,
         )  # fmt: skip
 
-    def skip_rounds(self, before_ns: int) -> None:
+    def skip_scans(self, before_ns: int) -> None:
         """Skip the scans before `before_ns`, or replay them if they were deferred."""
-        self._deletion.pass_over(before_ns)
+        self._deletion.skip_polls(before_ns)
         skipped = range(self._ticks.next_ns, before_ns, self._ticks.period_ns)
         if not len(skipped):
             return
         self._ticks.take(before_ns - 1)
-        if not self._looks_later:
+        if not self._defers_scans:
             return
-        at_ns, waited = self._arrears.waited[0], self._arrears.waited[1]
-        for now_ns, touched in zip((*skipped, NEVER), self._snapshot.relive(skipped), strict=True):
-            self._heed(touched)
+        at_ns, pending = self._deferred.pending[0], self._deferred.pending[1]
+        for now_ns, changed in zip((*skipped, NEVER), self._snapshot.replay(skipped), strict=True):
+            self._update_nodes(changed)
             if now_ns == NEVER:
                 continue
-            some_have_asked = len(at_ns) and 0 < at_ns.item(0) <= now_ns
-            if self._arrears.others or some_have_asked:
-                self._survey(waited[at_ns == now_ns], now_ns)
+            has_requested = len(at_ns) and 0 < at_ns.item(0) <= now_ns
+            if self._deferred.other_pods or has_requested:
+                self._evaluate(pending[at_ns == now_ns], now_ns)
             elif self._config.scale_down:
-                self._look(now_ns, NOTHING_KEPT)
+                self._update_unneeded(now_ns, NO_RESERVATIONS)
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()
@@ -229,98 +229,98 @@ class ClusterAutoscaler:
 
     def _catch_up(self) -> None:
         """Apply new journal events to the snapshot."""
-        self._heed(self._snapshot.catch_up())
+        self._update_nodes(self._snapshot.sync())
 
-    def _heed(self, touched: Ints | None) -> None:
-        if touched is not None:
-            self._down.heed(touched)
-            self._is_as_seen = False
+    def _update_nodes(self, changed: Ints | None) -> None:
+        if changed is not None:
+            self._down.update_nodes(changed)
+            self._is_unneeded_current = False
 
     def _scan(self, now_ns: int) -> None:
-        if self._survey(self._waiting(), now_ns) and now_ns >= self._no_down_before_ns:
-            self._shrink(now_ns)
+        if self._evaluate(self._unschedulable(), now_ns) and now_ns >= self._cooldown_until_ns:
+            self._scale_down(now_ns)
 
-    def _survey(self, waiting: Ints, now_ns: int) -> bool:
+    def _evaluate(self, unschedulable: Ints, now_ns: int) -> bool:
         """Scale up, or else update the unneeded nodes. Return whether scale-down may follow."""
-        self._take_refusals(now_ns)
+        self._handle_launch_failures(now_ns)
         counts = self._snapshot.counts()
-        if self._is_halted(counts.unready, counts.there, now_ns):
+        if self._is_halted(counts.unready, counts.total, now_ns):
             return False
-        unready = [*map(self._too_many, counts.unready_by_group, counts.by_group)]
-        plan = self._up.plan(self._asking(waiting), now_ns, unready)
-        if self._grow(plan, now_ns) or not self._config.scale_down:
+        unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group)]
+        plan = self._up.plan(self._pods_to_schedule(unschedulable), now_ns, unready)
+        if self._scale_up(plan, now_ns) or not self._config.scale_down:
             return False
-        self._look(now_ns, plan.kept)
+        self._update_unneeded(now_ns, plan.reserved)
         return not plan.too_early
 
-    def _look(self, now_ns: int, kept: Kept) -> None:
+    def _update_unneeded(self, now_ns: int, reserved: Reservations) -> None:
         # The result is unchanged unless the state changed or an unremovable node is due for a recheck.
-        if not self._is_as_seen or self._down.tries_again_ns() <= now_ns:
-            self._down.look(now_ns, kept, self._up.sizes())
-            self._is_as_seen = True
+        if not self._is_unneeded_current or self._down.next_recheck_ns() <= now_ns:
+            self._down.update_unneeded(now_ns, reserved, self._up.sizes())
+            self._is_unneeded_current = True
 
     # -- scale-up -----------------------------------------------------------------------
 
-    def _take_refusals(self, now_ns: int) -> None:
-        refusals = self._provider.take_refusals(now_ns - self._config.provision_ns, now_ns)
-        self._forget_failures({refusal.group for refusal in refusals})
-        self._is_as_seen = self._is_as_seen and not refusals  # A group may be at its minimum again.
-        for refusal in refusals:
-            group = self._provider.groups[refusal.group].name
-            left = 0 if refusal.late else self._asked.get(refusal.group, 0) - refusal.count
-            self._asked[refusal.group] = max(left, 0)
-            until_ns = self._backoff.failed(group, now_ns)
-            held = f"; no other for {(until_ns - now_ns) / SECOND_NS:g} s"
-            self._tell("scale-up-failed", group, refusal.count, 0, refusal.reason + held, now_ns)
+    def _handle_launch_failures(self, now_ns: int) -> None:
+        failures = self._provider.take_failures(now_ns - self._config.provision_ns, now_ns)
+        self._reset_backoffs({failure.group for failure in failures})
+        self._is_unneeded_current = self._is_unneeded_current and not failures  # A group may be at its minimum again.
+        for failure in failures:
+            group = self._provider.groups[failure.group].name
+            remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
+            self._requested[failure.group] = max(remaining, 0)
+            until_ns = self._backoff.record_failure(group, now_ns)
+            backoff_note = f"; no other for {(until_ns - now_ns) / SECOND_NS:g} s"
+            self._record("scale-up-failed", group, failure.count, 0, failure.reason + backoff_note, now_ns)
 
-    def _forget_failures(self, failing: set[int]) -> None:
+    def _reset_backoffs(self, failing: set[int]) -> None:
         """Reset the backoff of groups whose requested nodes all joined (upstream: updateScaleRequests)."""
         upcoming = self._snapshot.upcoming()
-        for group in [one for one in self._asked if one not in failing and not upcoming[one]]:
-            if self._asked.pop(group) > 0:
-                self._backoff.succeeded(self._provider.groups[group].name)
+        for group in [number for number in self._requested if number not in failing and not upcoming[number]]:
+            if self._requested.pop(group) > 0:
+                self._backoff.record_success(self._provider.groups[group].name)
 
     def _is_halted(self, unready: int, alive: int, now_ns: int) -> bool:
-        halted = self._too_many(unready, alive)
+        halted = self._too_many_unready(unready, alive)
         if halted != self._halted:
             self._halted = halted
-            self._down.forget()  # Unneeded nodes are not tracked during a halt.
-            self._is_as_seen = False
-            self._tell("halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns)
+            self._down.reset()  # Unneeded nodes are not tracked during a halt.
+            self._is_unneeded_current = False
+            self._record("halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns)
         return halted
 
-    def _too_many(self, unready: int, there: int) -> bool:
+    def _too_many_unready(self, unready: int, total: int) -> bool:
         """Return whether `unready` of `total` nodes exceeds both limits on unready nodes."""
         config = self._config
-        return unready > config.ok_unready and unready > there * config.max_unready_percent / 100
+        return unready > config.ok_unready and unready > total * config.max_unready_percent / 100
 
-    def _asking(self, rows: Ints) -> Ints:
+    def _pods_to_schedule(self, rows: Ints) -> Ints:
         """Return the pods that may trigger a scale-up: these pending pods, and the pods of draining nodes."""
         displaced = self._deletion.displaced()
         if len(displaced):
             rows = np.concatenate([rows, displaced])
-        return rows[~self._running.expendable(rows)] if self._running.some_are_expendable else rows
+        return rows[~self._classifier.expendable(rows)] if self._classifier.has_expendable else rows
 
-    def _grow(self, plan: ScaleUpPlan, now_ns: int) -> bool:
-        self._tell_unhelped(plan, now_ns)
+    def _scale_up(self, plan: ScaleUpPlan, now_ns: int) -> bool:
+        self._report_no_scale_up(plan, now_ns)
         if plan.count < 1:
             return False
         group = self._provider.groups[plan.group]
         self._provider.launch(plan.group, plan.count, now_ns)
-        self._asked[plan.group] = self._asked.get(plan.group, 0) + plan.count
-        self._is_as_seen = False  # The group may now be above its minimum.
-        self._leave_alone(self._config.delay_after_add_ns, now_ns)
+        self._requested[plan.group] = self._requested.get(plan.group, 0) + plan.count
+        self._is_unneeded_current = False  # The group may now be above its minimum.
+        self._start_cooldown(self._config.delay_after_add_ns, now_ns)
         reason = f"{counted(len(plan.helped), 'waiting pod')}; the best of {counted(plan.options, 'group')}"
-        self._tell("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
+        self._record("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
         return True
 
-    def _tell_unhelped(self, plan: ScaleUpPlan, now_ns: int) -> None:
-        reason = plan.told() if len(plan.unhelped) else ""
-        new = [row for row in plan.unhelped.tolist() if self._told.get(row) != reason]
+    def _report_no_scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
+        reason = plan.format_reasons() if len(plan.unhelped) else ""
+        new = [row for row in plan.unhelped.tolist() if self._reported.get(row) != reason]
         if not new:
             return
         # Report each new reason once: a group that is full or in backoff may become usable later.
-        self._told.update(dict.fromkeys(new, reason))
+        self._reported.update(dict.fromkeys(new, reason))
         self._sink.emit(
             "events", time_ns=now_ns, controller=self.name, event="NotTriggerScaleUp",
             pod_row=np.array(new, dtype=np.int64), node_row=-1, detail=f"pod didn't trigger scale-up: {reason}",
@@ -328,11 +328,11 @@ class ClusterAutoscaler:
 
     # -- scale-down ---------------------------------------------------------------------
 
-    def _shrink(self, now_ns: int) -> None:
+    def _scale_down(self, now_ns: int) -> None:
         overdue = self._down.overdue(now_ns)
         if not len(overdue):
             return
-        due = self._down.due(overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress())
+        due = self._down.select_deletions(overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress())
         for groups, drained in ((due.empty, False), (due.drain, True)):
             for group in groups:
                 nodes = [*map(int, group.nodes)]
@@ -341,23 +341,23 @@ class ClusterAutoscaler:
                     reason = f"unneeded for {span_ns / SECOND_NS:g} s, utilization {used:.2f}"
                     self._deletion.begin(node, reason, now_ns, drained=drained)
                     action = "scale-down" if drained else "scale-down-empty"
-                    self._tell(action, group.group, 1, 0, reason, now_ns, node)
-                    self._leave_alone(self._config.delay_after_delete_ns, now_ns)
+                    self._record(action, group.group, 1, 0, reason, now_ns, node)
+                    self._start_cooldown(self._config.delay_after_delete_ns, now_ns)
 
     def _finish_deletions(self, now_ns: int) -> None:
         for ended in self._deletion.proceed(now_ns):
             group = self._provider.groups[int(self._provider.group_of()[ended.node])].name
             if ended.removed:
-                self._tell("removed", group, 1, 0, ended.reason, now_ns, ended.node)
+                self._record("removed", group, 1, 0, ended.reason, now_ns, ended.node)
             else:
-                self._tell("scale-down-failed", group, 1, 0, "pods are still there", now_ns, ended.node)
-                self._leave_alone(self._config.delay_after_failure_ns, now_ns)
+                self._record("scale-down-failed", group, 1, 0, "pods are still there", now_ns, ended.node)
+                self._start_cooldown(self._config.delay_after_failure_ns, now_ns)
 
-    def _leave_alone(self, span_ns: int, now_ns: int) -> None:
+    def _start_cooldown(self, span_ns: int, now_ns: int) -> None:
         """Block scale-down for `span_ns`."""
-        self._no_down_before_ns = max(self._no_down_before_ns, now_ns + span_ns)
+        self._cooldown_until_ns = max(self._cooldown_until_ns, now_ns + span_ns)
 
-    def _tell(
+    def _record(
         self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node_row: Any = -1
     ) -> None:
         self._sink.emit(

@@ -15,10 +15,10 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
-from k8slab.application.node_autoscaling.running_pods import Kinds, PodKinds
+from k8slab.application.node_autoscaling.running_pods import DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
@@ -26,13 +26,13 @@ from k8slab.domain.ports import OF_CONTAINERS, VERBS, ClusterStatePort, Record
 from k8slab.policies.trial_placement import without_pods
 
 if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.cluster_snapshot import Snapshot
-    from k8slab.kernels.node_autoscaling.scale_down import Nodes
+    from k8slab.kernels.node_autoscaling.cluster_snapshot import SnapshotArrays
+    from k8slab.kernels.node_autoscaling.scale_down import ScaleDownNodes
 
 _NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
-_OF_CONTAINERS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
+_CONTAINER_EVENTS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
 # These events require a node to be read again. For all others, its free capacity follows from pod requests.
-_READ_AGAIN: Final = frozenset(
+_REREAD_EVENTS: Final = frozenset(
     map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
 )
 
@@ -40,21 +40,21 @@ _READ_AGAIN: Final = frozenset(
 class NodeCounts(NamedTuple):
     """Counts of live nodes and of unready nodes, in total and by group. Cordoned nodes count as ready."""
 
-    there: int
+    total: int
     unready: int
     by_group: list[int]
     unready_by_group: list[int]
 
 
-class Kept(NamedTuple):
+class Reservations(NamedTuple):
     """Capacity reserved for pending pods: the pods and their nodes, both int64[H]."""
 
     pods: Ints
     nodes: Ints
 
 
-_NOBODY: Final[Ints] = np.zeros((2, 0), dtype=np.int64)
-NOTHING_KEPT: Final = Kept(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64))
+_NO_PODS: Final[Ints] = np.zeros((2, 0), dtype=np.int64)
+NO_RESERVATIONS: Final = Reservations(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64))
 
 
 class ClusterSnapshot:
@@ -63,138 +63,138 @@ class ClusterSnapshot:
     The snapshot reflects the last `sync`, and simulations do not change it. Requests of expendable pods count as free.
     """
 
-    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits, running: PodKinds) -> None:
+    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, feasibility: FeasibilityCache, classifier: DrainClassifier) -> None:
         self._state = state
-        self._running = running
+        self._classifier = classifier
         self._provider = provider
-        self._fits = fits
-        self._seen = state.version
+        self._feasibility = feasibility
+        self._version = state.version
         self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
-        self._counted: NodeCounts | None = None
+        self._cached_counts: NodeCounts | None = None
         self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self._allocatable = self._free
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
         self._pods = PodsByNode(state)
-        self._has_begun = False
+        self._is_initialized = False
         # Nodes that joined after the time that is being replayed.
-        self._unseen: Ints = _NOBODY[0]
+        self._future_nodes: Ints = _NO_PODS[0]
 
-    def catch_up(self) -> Ints | None:
+    def sync(self) -> Ints | None:
         """Apply new journal events. Return the affected nodes, possibly with duplicates, or None if no event."""
-        state, fits = self._state, self._fits
-        if self._seen == state.version and self._has_begun:
+        state, feasibility = self._state, self._feasibility
+        if self._version == state.version and self._is_initialized:
             return None
-        record = self._read()
-        verbs = set(record.verb.tobytes())
-        if verbs <= _OF_CONTAINERS and self._has_begun:
+        record = self._read_journal()
+        event_types = set(record.verb.tobytes())
+        if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
-        nodes = record.places(state.pod_node) if _POD_UPDATED in verbs else record.node
+        nodes = record.places(state.pod_node) if _POD_UPDATED in event_types else record.node
         nodes = nodes[nodes >= 0]
-        fits.heed(record)
+        feasibility.apply_events(record)
         self._grow()
-        if not self._has_begun:
-            self._has_begun, nodes, verbs = True, np.arange(state.node_count), {_NODE_ADDED}
-        self._pods.move(record, self._free)
-        if verbs & _READ_AGAIN or self._running.some_are_expendable:
+        if not self._is_initialized:
+            self._is_initialized, nodes, event_types = True, np.arange(state.node_count), {_NODE_ADDED}
+        self._pods.apply_events(record, self._free)
+        if event_types & _REREAD_EVENTS or self._classifier.has_expendable:
             self._read_nodes(nodes, self._requested(nodes))
-        kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
+        kernels.cluster_snapshot.refresh_nodes(nodes, self._condition, self._arrays)
         return nodes
 
-    def relive(self, instants: Sequence[int]) -> Iterator[Ints | None]:
+    def replay(self, times_ns: Sequence[int]) -> Iterator[Ints | None]:
         """Apply the journal in parts, and yield the result of a `sync` at each of `times_ns` and at its end.
 
         Supports only pod arrivals, bindings and completions, and node additions. No pod may be expendable.
         """
-        record = self._read()
+        record = self._read_journal()
         self._grow()
-        self._unseen = record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NOBODY[0]
-        for first, stop in pairwise([0, *record.at_ns.searchsorted(instants).tolist(), len(record.verb)]):
+        self._future_nodes = record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NO_PODS[0]
+        for first, stop in pairwise([0, *record.at_ns.searchsorted(times_ns).tolist(), len(record.verb)]):
             if first == stop:
                 yield None
                 continue
             part = record.part(first, stop)
             if joined := part.verb.tobytes().count(_NODE_ADDED):
-                self._read_nodes(self._unseen[:joined], 0)
-                self._unseen = self._unseen[joined:]
-            self._pods.move(part, self._free)
+                self._read_nodes(self._future_nodes[:joined], 0)
+                self._future_nodes = self._future_nodes[joined:]
+            self._pods.apply_events(part, self._free)
             nodes = part.node[part.node >= 0]
-            kernels.cluster_snapshot.look_again(nodes, self._condition, self._snapshot)
+            kernels.cluster_snapshot.refresh_nodes(nodes, self._condition, self._arrays)
             yield nodes
 
-    def _read(self) -> Record:
+    def _read_journal(self) -> Record:
         """Return the journal events since the previous call."""
-        record, self._seen = self._state.record(self._seen), self._state.version
+        record, self._version = self._state.record(self._version), self._state.version
         return record
 
     def _read_nodes(self, nodes: Ints, requested: Ints | int) -> None:
         """Read the allocatable and condition of these nodes, given their requests, int64[K, R]."""
         state = self._state
-        self._allocatable[nodes] = has = state.allocatable.T[nodes]
-        self._free[nodes] = has - requested
-        self._counted = None
-        kernels.cluster_snapshot.recount(
+        self._allocatable[nodes] = allocatable = state.allocatable.T[nodes]
+        self._free[nodes] = allocatable - requested
+        self._cached_counts = None
+        kernels.cluster_snapshot.update_conditions(
             nodes, state.node_alive, state.node_state, _conditions(), self._provider.group_of(), self._condition,
             self._counts,
         )  # fmt: skip
 
     def counts(self) -> NodeCounts:
         """Return the node counts as of the last `sync`."""
-        if self._counted is None:
-            there, unready = self._counts.tolist()
-            self._counted = NodeCounts(sum(there), sum(unready), there[:-1], unready[:-1])
-        return self._counted
+        if self._cached_counts is None:
+            total, unready = self._counts.tolist()
+            self._cached_counts = NodeCounts(sum(total), sum(unready), total[:-1], unready[:-1])
+        return self._cached_counts
 
     def upcoming(self) -> Ints:
         """Return the number of upcoming nodes per group, int64[G], at the time of the snapshot."""
-        asked = self._provider.upcoming()
-        if not len(self._unseen):
-            return asked
-        return asked + np.bincount(self._provider.group_of()[self._unseen], minlength=len(asked))
+        requested = self._provider.upcoming()
+        if not len(self._future_nodes):
+            return requested
+        return requested + np.bincount(self._provider.group_of()[self._future_nodes], minlength=len(requested))
 
-    def nodes(self) -> Nodes:
+    def nodes(self) -> ScaleDownNodes:
         """Return the node arrays for the scale-down kernels."""
-        return kernels.scale_down.Nodes(self._condition, self._provider.group_of(), self._allocatable, self._free)
+        return kernels.scale_down.ScaleDownNodes(self._condition, self._provider.group_of(), self._allocatable, self._free)
 
     def _requested(self, nodes: Ints) -> Ints:
         """Return the requests on these nodes, int64[K, R], excluding expendable pods."""
         requested = self._state.requested.T[nodes]
-        if self._running.some_are_expendable:
-            rows, turn = self.pods_on(nodes)
-            out = self._running.expendable(rows)
-            np.subtract.at(requested, turn[out], self._state.pod_request[rows[out]])
+        if self._classifier.has_expendable:
+            rows, node_index = self.pods_on(nodes)
+            expendable = self._classifier.expendable(rows)
+            np.subtract.at(requested, node_index[expendable], self._state.pod_request[rows[expendable]])
         return requested
 
     def node_columns(self) -> NodeColumns:
         """Return the node columns for scheduling policies, excluding expendable pods."""
         columns = self._state.node_columns()
-        if not self._running.some_are_expendable:
+        if not self._classifier.has_expendable:
             return columns
-        return without_pods(columns, lambda pods: self._running.expendable(pods.rows))
+        return without_pods(columns, lambda pods: self._classifier.expendable(pods.rows))
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """See `PodsByNode.pods_on`."""
-        return self._pods.on(nodes)
+        return self._pods.pods_on(nodes)
 
-    def held(self, nodes: Ints) -> Ints:
+    def count_pods_to_evict(self, nodes: Ints) -> Ints:
         """Return each node's number of pods to evict and of terminating pods, int64[2, K]."""
-        counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._running.judged()
-        kernels.cluster_snapshot.count_held(nodes, self._pods.holders, kind, self._state.pod_leaving, counts)
+        counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._classifier.all_statuses()
+        kernels.cluster_snapshot.count_pods_to_evict(nodes, self._pods.lists, kind, self._state.pod_leaving, counts)
         return counts
 
-    def line_up(self, nodes: Ints, kept: Kept) -> tuple[Ints, Ints, Ints]:
+    def list_pods_to_evict(self, nodes: Ints, reserved: Reservations) -> tuple[Ints, Ints, Ints]:
         """Return the nodes (empty ones first), their pods to evict and the offset of each node's pods.
 
         The shapes are int64[K], int64[n] and int64[K + 1]. Pods with a reservation on a node are included.
         """
-        ordered, begins = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
-        rows = kernels.cluster_snapshot.line_up(
-            nodes, self._pods.holders, self._running.judged(), self._state.pod_leaving, *kept, self._snapshot.turn,
-            ordered, begins,
+        ordered, offsets = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
+        rows = kernels.cluster_snapshot.list_pods_to_evict(
+            nodes, self._pods.lists, self._classifier.all_statuses(), self._state.pod_leaving, *reserved, self._arrays.position,
+            ordered, offsets,
         )  # fmt: skip
-        return ordered, rows, begins
+        return ordered, rows, offsets
 
-    def find_room(self, classes: Codes32, kept: Kept, coming: Ints, rooms: Ints) -> Ints:
+    def simulate_first_fit(self, classes: Codes32, reserved: Reservations, upcoming: Ints, available: Ints) -> Ints:
         """Place pods of these classes in order by first fit. Return their nodes, int64[n], or -1 for none.
 
         Rows from the state's node count on denote upcoming nodes.
@@ -203,54 +203,54 @@ class ClusterSnapshot:
         upcoming  : int64[K]     group of each upcoming node
         available : int64[G, R]  free capacity of an empty node of each group
         """
-        found, on_template = np.empty(len(classes), dtype=np.int64), self._fits.on_template
-        kernels.cluster_snapshot.fill(classes, self._classed(kept), coming, on_template, rooms, self._snapshot, found)
-        return found
+        chosen, on_template = np.empty(len(classes), dtype=np.int64), self._feasibility.on_template
+        kernels.cluster_snapshot.simulate_first_fit(classes, self._reserved_classes(reserved), upcoming, on_template, available, self._arrays, chosen)
+        return chosen
 
-    def _classed(self, kept: Kept) -> Ints:
+    def _reserved_classes(self, reserved: Reservations) -> Ints:
         """Return the pod classes and the nodes of the reservations, int64[2, H]."""
-        if not len(kept.pods):
-            return _NOBODY
-        return np.array([self._fits.class_of(kept.pods), kept.nodes], dtype=np.int64)
+        if not len(reserved.pods):
+            return _NO_PODS
+        return np.array([self._feasibility.class_of(reserved.pods), reserved.nodes], dtype=np.int64)
 
-    def empty_in_turn(
+    def simulate_drains(
         self,
         nodes: Ints,
-        begins: Ints,
+        offsets: Ints,
         classes: Codes32,
-        kinds: Kinds,
-        shut: Ints,
-        kept: Kept,
-        guards: Mask,
+        kinds: DrainStatuses,
+        excluded: Ints,
+        reserved: Reservations,
+        protected: Mask,
         allowed: Ints,
     ) -> Mask:
         """Return which nodes, bool[K], are removable when drained in order. See `kernels.cluster_snapshot`."""
-        goes = np.empty(len(nodes), dtype=np.bool_)
-        kernels.cluster_snapshot.empty_in_turn(
-            nodes, begins, classes, kinds, shut, self._classed(kept), guards, allowed, self._snapshot, goes
+        removable = np.empty(len(nodes), dtype=np.bool_)
+        kernels.cluster_snapshot.simulate_drains(
+            nodes, offsets, classes, kinds, excluded, self._reserved_classes(reserved), protected, allowed, self._arrays, removable
         )
-        return goes
+        return removable
 
     @cached_property
-    def _snapshot(self) -> Snapshot:
-        none, nowhere = _NOBODY[0], np.zeros((0, 0), dtype=np.bool_)
-        return kernels.cluster_snapshot.Snapshot(
-            self._free, self._is_open, nowhere, self._free, none, none, self._is_open
+    def _arrays(self) -> SnapshotArrays:
+        empty, empty_mask = _NO_PODS[0], np.zeros((0, 0), dtype=np.bool_)
+        return kernels.cluster_snapshot.SnapshotArrays(
+            self._free, self._is_open, empty_mask, self._free, empty, empty, self._is_open
         )
 
     def _grow(self) -> None:
         """Resize the arrays for new nodes and pod classes."""
-        nodes, snapshot = self._state.node_count, self._snapshot
+        nodes, snapshot = self._state.node_count, self._arrays
         if nodes > len(self._is_open):
             self._free, self._allocatable = with_room(self._free, nodes), with_room(self._allocatable, nodes)
             self._is_open, self._condition = with_room(self._is_open, nodes), with_room(self._condition, nodes)
-        allowed, request, first = self._fits.verdicts(), self._fits.request, snapshot.first
+        allowed, request, first = self._feasibility.matrix(), self._feasibility.request, snapshot.first
         if len(request) > len(first):
             first = np.pad(first, (0, len(request) - len(first)))
         # The feasibility matrix is reallocated whenever classes are added.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
-            self._snapshot = kernels.cluster_snapshot.Snapshot(
-                self._free[:nodes], self._is_open[:nodes], allowed, request, first, with_room(snapshot.turn, nodes, -1),
+            self._arrays = kernels.cluster_snapshot.SnapshotArrays(
+                self._free[:nodes], self._is_open[:nodes], allowed, request, first, with_room(snapshot.position, nodes, -1),
                 with_room(snapshot.charged, nodes),
             )  # fmt: skip
 

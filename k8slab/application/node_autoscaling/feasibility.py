@@ -15,16 +15,16 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns, with_room
-from k8slab.domain.devices import asked_units
+from k8slab.domain.devices import device_requests
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
-from k8slab.domain.taints import avoided, disliked, unwelcome
-from k8slab.policies.engine.compiled import allowed_nodes, grouped, is_static
+from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
+from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, is_static
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
-from k8slab.policies.incremental.node_classes import description, is_blind
+from k8slab.policies.incremental.node_classes import ignores_node_labels, node_key
 from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
@@ -33,7 +33,7 @@ _READY = NODE_STATES.index(NodeState.READY)
 _NODE_UPDATED, _POD_UPDATED = map(VERBS.index, ("NODE_UPDATED", "POD_UPDATED"))
 
 
-class Fits:
+class FeasibilityCache:
     """Pod classes, and the nodes and templates that each class may use.
 
     policy     : supplies the filters
@@ -53,32 +53,32 @@ class Fits:
         templates: Sequence[NodeTemplate],
         group_of: Callable[[], Codes32],
         *,
-        relaxing: Relaxing | None = None,
+        relaxation: RelaxationPolicy | None = None,
     ) -> None:
         self._policy = policy
         self._state = state
         self._group_of = group_of
-        self.relaxing = relaxing
-        self._columns = columns_of(templates, state.schema)
+        self.relaxation = relaxation
+        self._columns = template_columns(templates, state.schema)
         self._class_of: Codes32 = np.zeros(0, dtype=np.int32)
-        self._pods = 0
-        self._numbers: dict[tuple[int, ...], int] = {}
+        self._pod_count = 0
+        self._class_by_key: dict[tuple[int, ...], int] = {}
         self._sample: list[int] = []
         nodes = state.node_columns()
-        self._spreading = any(_keeps_others_away(spec) for spec in nodes.bound_specs)
+        self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
         # All PreferNoSchedule taints seen so far.
-        self._disliked = disliked([*(template.taints for template in templates), *nodes.taints.values])
-        self._odd_policy = not all(_is_known(item) for profile in policy.profiles for item in profile.filters)
+        self._soft_taints = soft_taints([*(template.taints for template in templates), *nodes.taints.values])
+        self._has_custom_filters = not all(_is_supported_filter(item) for profile in policy.profiles for item in profile.filters)
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
         # Initial nodes can differ from their group's template.
-        self._nodes = state.node_count
-        self._on_node: Mask = np.zeros((0, self._nodes), dtype=np.bool_)
+        self._node_count = state.node_count
+        self._on_node: Mask = np.zeros((0, self._node_count), dtype=np.bool_)
         self._stale: set[int] = set()
         # Node description -> bool[C]. Many nodes get the same labels and taints during a run.
-        self._verdicts: dict[Any, Mask] = {}
-        self._blind = False
+        self._by_description: dict[Any, Mask] = {}
+        self._ignores_labels = False
 
     def class_of(self, pod_rows: Ints) -> Codes32:
         """Return the class of each of these pods, int32[n]."""
@@ -95,7 +95,7 @@ class Fits:
 
     def needs_devices(self, requests: Ints) -> Mask:
         """Return which of these requests, int64[n, R], must be checked against single GPU devices."""
-        return (asked_units(self._state.schema.names, requests) > 0) & tracks_devices(self._policy)
+        return (device_requests(self._state.schema.names, requests) > 0) & tracks_devices(self._policy)
 
     def has_devices(self, pod_row: int) -> Mask:
         """Return which nodes, bool[N], have free GPU devices for a pod now."""
@@ -104,23 +104,23 @@ class Fits:
             return np.ones(state.node_count, dtype=np.bool_)
         return gpu_feasible(self._policy, state.node_columns(), state.pod_columns(rows))
 
-    def heed(self, done: Record) -> None:
+    def apply_events(self, record: Record) -> None:
         """Apply journal events, which can change the labels and taints of nodes and the classes of pods."""
-        verbs = done.verb.tobytes()
-        if _NODE_UPDATED in verbs:
-            self._stale.update(done.node[done.verb == _NODE_UPDATED].tolist())
-        if _POD_UPDATED in verbs:
-            self._number(done.pod[(done.verb == _POD_UPDATED) & (done.pod < self._pods)])
+        event_types = record.verb.tobytes()
+        if _NODE_UPDATED in event_types:
+            self._stale.update(record.node[record.verb == _NODE_UPDATED].tolist())
+        if _POD_UPDATED in event_types:
+            self._classify(record.pod[(record.verb == _POD_UPDATED) & (record.pod < self._pod_count)])
 
     def on_node(self) -> Mask:
         """Return which nodes each class may use, bool[C, N], ignoring free capacity and node state."""
-        return self.verdicts()[:, : self._nodes]
+        return self.matrix()[:, : self._node_count]
 
-    def verdicts(self) -> Mask:
+    def matrix(self) -> Mask:
         """Return `on_node` with spare columns, bool[C, >= N], which keeps the array contiguous."""
         self.sync()
         if self._stale:
-            self._describe(sorted(self._stale))
+            self._evaluate_nodes(sorted(self._stale))
             self._stale.clear()
         return self._on_node
 
@@ -133,72 +133,72 @@ class Fits:
     def sync(self) -> None:
         """Classify new pods and evaluate new nodes."""
         count = self._state.pod_count
-        if count > self._pods:
+        if count > self._pod_count:
             self._class_of = with_room(self._class_of, count)
-            rows, self._pods = np.arange(self._pods, count), count
-            self._number(rows)
+            rows, self._pod_count = np.arange(self._pod_count, count), count
+            self._classify(rows)
         nodes = self._state.node_count
-        if nodes > self._nodes:
-            new = range(self._nodes, nodes)
+        if nodes > self._node_count:
+            new = range(self._node_count, nodes)
             if nodes > self._on_node.shape[1]:
                 more = np.zeros((len(self._sample), max(nodes, 64)), dtype=np.bool_)
                 self._on_node = np.concatenate([self._on_node, more], axis=1)
-            self._nodes = nodes
-            self._describe(new)
+            self._node_count = nodes
+            self._evaluate_nodes(new)
 
-    def _number(self, rows: Ints) -> None:
+    def _classify(self, rows: Ints) -> None:
         if not len(rows):
             return
         pods = self._state.pod_columns(rows)
         profiles = self._policy.profile_indices(pods)
         keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)])
-        where, first = grouped(keys)
+        inverse, first = group_equal_rows(keys)
         numbers, new = [], []
-        for key, place in zip(map(tuple, keys[first].tolist()), first.tolist(), strict=True):
-            if key not in self._numbers:
-                self._numbers[key] = len(self._sample)
-                self._sample.append(int(rows[place]))
-                new.append(int(rows[place]))
-            numbers.append(self._numbers[key])
-        self._class_of[rows] = np.array(numbers, dtype=np.int32)[where]
+        for key, index in zip(map(tuple, keys[first].tolist()), first.tolist(), strict=True):
+            if key not in self._class_by_key:
+                self._class_by_key[key] = len(self._sample)
+                self._sample.append(int(rows[index]))
+                new.append(int(rows[index]))
+            numbers.append(self._class_by_key[key])
+        self._class_of[rows] = np.array(numbers, dtype=np.int32)[inverse]
         if new:
             self._add_classes(np.array(new, dtype=np.int64))
 
     def _add_classes(self, sample: Ints) -> None:
         pods = self._state.pod_columns(sample)
-        self._blind = is_blind(self._policy, pods)
-        self._verdicts.clear()
-        specs = [pods.spec(place) for place in range(len(pods))]
-        self._spreading = self._spreading or any(_keeps_others_away(spec) for spec in specs)
-        odd = self._odd_policy or self._spreading
-        elsewhere = np.array([odd or _looks_elsewhere(spec) for spec in specs], dtype=np.bool_)
-        elsewhere |= self.needs_devices(pods.requests)
-        self.relational = np.concatenate([self.relational | odd, elsewhere | self._relaxes(pods)])
+        self._ignores_labels = ignores_node_labels(self._policy, pods)
+        self._by_description.clear()
+        specs = [pods.spec(index) for index in range(len(pods))]
+        self._any_anti_affinity = self._any_anti_affinity or any(_has_anti_affinity(spec) for spec in specs)
+        all_relational = self._has_custom_filters or self._any_anti_affinity
+        relational = np.array([all_relational or _is_relational(spec) for spec in specs], dtype=np.bool_)
+        relational |= self.needs_devices(pods.requests)
+        self.relational = np.concatenate([self.relational | all_relational, relational | self._can_relax(pods)])
         self.request = np.concatenate([self.request, pods.requests])
-        static = self._static(self._columns, sample)
+        static = self._run_static_filters(self._columns, sample)
         self.on_template = np.concatenate([self.on_template, static])
         wide = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
-        if self._nodes:
+        if self._node_count:
             # The state may contain nodes that `sync` has not processed yet.
-            wide[:, : self._nodes] = self._static(self._state.node_columns(), sample)[:, : self._nodes]
+            wide[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[:, : self._node_count]
         self._on_node = np.concatenate([self._on_node, wide])
 
-    def _relaxes(self, pods: PodColumns) -> Mask:
+    def _can_relax(self, pods: PodColumns) -> Mask:
         """Return which of these pods, bool[n], have a preference that Karpenter can relax."""
-        relaxing = self.relaxing
-        if relaxing is None:
+        relaxation = self.relaxation
+        if relaxation is None:
             return np.zeros(len(pods), dtype=np.bool_)
-        alone = relaxing._replace(taints=False)
+        without_taints = relaxation._replace(taints=False)
         return np.array(
             [
-                len(relaxations(pods.spec(pod), alone)) > 1
-                or (relaxing.taints and unwelcome(self._disliked, pods.tolerations[pod] or ()))
+                len(relaxations(pods.spec(pod), without_taints)) > 1
+                or (relaxation.taints and any_untolerated(self._soft_taints, pods.tolerations[pod] or ()))
                 for pod in range(len(pods))
             ],
             dtype=np.bool_,
         )
 
-    def _static(self, nodes: NodeColumns, sample: Ints) -> Mask:
+    def _run_static_filters(self, nodes: NodeColumns, sample: Ints) -> Mask:
         """Return which nodes pass the static filters for each of these pods, bool[n, N]."""
         count = len(nodes)
         # Readiness changes over time, so `is_open` checks it separately.
@@ -206,16 +206,16 @@ class Fits:
             nodes, state=np.zeros(count, dtype=np.int8), alive=np.ones(count, dtype=np.bool_), bound=None,
             nominated=None, devices=None,
         )  # fmt: skip
-        policy = self._policy.map_profiles(lambda one: replace(one, filters=tuple(filter(is_static, one.filters))))
+        policy = self._policy.map_profiles(lambda profile: replace(profile, filters=tuple(filter(is_static, profile.filters))))
         pods = self._state.pod_columns(sample)
         snapshot = policy.snapshot(ready, pods)
-        found = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(len(sample), -1)
-        if self.relaxing is not None and not self.relaxing.taints and disliked(nodes.taints.values):
+        feasible = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(len(sample), -1)
+        if self.relaxation is not None and not self.relaxation.taints and soft_taints(nodes.taints.values):
             # These taints are never relaxed.
-            found &= [~avoided(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]
-        return found
+            feasible &= [~soft_tainted_nodes(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]
+        return feasible
 
-    def _describe(self, nodes: Sequence[int]) -> None:
+    def _evaluate_nodes(self, nodes: Sequence[int]) -> None:
         """Evaluate the filters on these nodes. A group's node uses its template's result until it is updated."""
         group, others = self._group_of(), []
         for row in nodes:
@@ -226,39 +226,39 @@ class Fits:
         if not others:
             return
         columns = self._state.node_columns()
-        self._look_at_taints(columns)
+        self._update_soft_taints(columns)
         if not self._sample:
             return
-        told = {row: description(columns, row, self._blind) for row in others}
-        new = {one: row for row, one in told.items() if one not in self._verdicts}
+        descriptions = {row: node_key(columns, row, self._ignores_labels) for row in others}
+        new = {key: row for row, key in descriptions.items() if key not in self._by_description}
         if new:
-            verdicts = self._static(columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64))
-            self._verdicts.update(zip(new, verdicts.T, strict=True))
-        for row, one in told.items():
-            self._on_node[:, row] = self._verdicts[one]
+            results = self._run_static_filters(columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64))
+            self._by_description.update(zip(new, results.T, strict=True))
+        for row, key in descriptions.items():
+            self._on_node[:, row] = self._by_description[key]
 
-    def _look_at_taints(self, nodes: NodeColumns) -> None:
+    def _update_soft_taints(self, nodes: NodeColumns) -> None:
         """Mark more classes as relational if a new PreferNoSchedule taint appeared."""
-        new = disliked(nodes.taints.values) - self._disliked if self.relaxing is not None else None
+        new = soft_taints(nodes.taints.values) - self._soft_taints if self.relaxation is not None else None
         if new:
-            self._disliked |= new
-            self.relational |= self._relaxes(self._state.pod_columns(np.array(self._sample, dtype=np.int64)))
+            self._soft_taints |= new
+            self.relational |= self._can_relax(self._state.pod_columns(np.array(self._sample, dtype=np.int64)))
 
 
-def _is_known(item: object) -> bool:
+def _is_supported_filter(item: object) -> bool:
     if isinstance(item, NodeResourcesFit):
         return not (item.ignored or item.ignored_groups)
     return is_static(item) or type(item) in (NodePorts, PodTopologySpread, InterPodAffinity, GpuDeviceFit)
 
 
-def _keeps_others_away(spec: PodSpec) -> bool:
+def _has_anti_affinity(spec: PodSpec) -> bool:
     return bool(spec.anti_affinity)
 
 
-def _looks_elsewhere(spec: PodSpec) -> bool:
+def _is_relational(spec: PodSpec) -> bool:
     if spec == PLAIN:
         return False
-    spreads = any(one.hard for one in spec.spread)
+    spreads = any(constraint.hard for constraint in spec.spread)
     # An adjustment that affects only scores does not change feasibility.
-    holds = any(item.held for item in spec.adjustments)
-    return bool(spec.ports or spec.affinity or spec.anti_affinity or spreads or holds)
+    adjusts_requests = any(item.held for item in spec.adjustments)
+    return bool(spec.ports or spec.affinity or spec.anti_affinity or spreads or adjusts_requests)

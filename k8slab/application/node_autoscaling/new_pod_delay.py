@@ -16,7 +16,7 @@ _BUFFER_NS: Final = 2 * SECOND_NS
 _GPU_BUFFER_NS: Final = 30 * SECOND_NS
 
 
-class YoungPods:
+class NewPodDelay:
     """Filters pods by the time since their creation. A pod must be older than `delay_ns`."""
 
     def __init__(self, state: ClusterStatePort, delay_ns: int) -> None:
@@ -30,13 +30,13 @@ class YoungPods:
 
     def are_all_new(self, pods: Ints, now_ns: int) -> bool:
         """Return whether to wait for more pods, as allPodsAreNew in static_autoscaler.go does."""
-        if self._came_within(_BUFFER_NS, pods, now_ns):
+        if self._all_created_within(_BUFFER_NS, pods, now_ns):
             return True
         if not self._gpus:
             return False
         with_gpu = pods[(self._state.pod_request[pods][:, self._gpus] > 0).any(axis=1)]
-        return len(with_gpu) > 0 and self._came_within(_GPU_BUFFER_NS, with_gpu, now_ns)
+        return len(with_gpu) > 0 and self._all_created_within(_GPU_BUFFER_NS, with_gpu, now_ns)
 
-    def _came_within(self, span_ns: int, pods: Ints, now_ns: int) -> bool:
-        came = self._state.came_since(now_ns - span_ns + 1)
-        return len(came) >= len(pods) and set(came.tolist()).issuperset(pods.tolist())
+    def _all_created_within(self, span_ns: int, pods: Ints, now_ns: int) -> bool:
+        recent = self._state.came_since(now_ns - span_ns + 1)
+        return len(recent) >= len(pods) and set(recent.tolist()).issuperset(pods.tolist())

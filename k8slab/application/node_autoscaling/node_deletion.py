@@ -10,14 +10,14 @@ import numpy as np
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.application.node_autoscaling.running_pods import PodKinds
+from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 
 TAINT: Final = Taint("ToBeDeletedByClusterAutoscaler")
-_NOBODY: Final[Ints] = np.zeros(0, dtype=np.int64)
+_NO_PODS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 @dataclass(frozen=True)
@@ -34,9 +34,9 @@ class DeletionTimes:
 
     delay_ns: int = 5 * SECOND_NS
     poll_ns: int = 5 * SECOND_NS
-    leaving_ns: int = 60 * SECOND_NS
-    refused_ns: int = 120 * SECOND_NS
-    most_ns: int = 720 * SECOND_NS
+    terminating_ns: int = 60 * SECOND_NS
+    eviction_timeout_ns: int = 120 * SECOND_NS
+    timeout_ns: int = 720 * SECOND_NS
 
 
 @dataclass
@@ -50,7 +50,7 @@ class _Deletion:
 
 
 @dataclass(frozen=True)
-class Ended:
+class DeletionResult:
     """The result of a deletion. `removed` is False if the deletion was aborted."""
 
     node: int
@@ -68,14 +68,14 @@ class NodeDeletion:
         provider: NodeProviderPort,
         evictor: Evictor,
         snapshot: ClusterSnapshot,
-        running: PodKinds,
+        classifier: DrainClassifier,
         times: DeletionTimes | None = None,
     ) -> None:
         self._state = state
         self._provider = provider
         self._evictor = evictor
         self._snapshot = snapshot
-        self._running = running
+        self._classifier = classifier
         self._times = times if times is not None else DeletionTimes()
         self._nodes: dict[int, _Deletion] = {}
         self._next_ns: int | None = None
@@ -86,99 +86,99 @@ class NodeDeletion:
         if TAINT not in taints:
             self._state.update_node(node, taints=(*taints, TAINT))
         self._nodes[node] = _Deletion(node, reason, drained, now_ns, now_ns + self._times.delay_ns)
-        self._look_for_next()
+        self._update_next_ns()
 
-    def gone(self) -> list[int]:
+    def deleting_nodes(self) -> list[int]:
         """Return the nodes that are being deleted."""
         return [*self._nodes]
 
     def displaced(self) -> Ints:
         """Return the pods on draining nodes that still need another node."""
-        nodes = [one.node for one in self._nodes.values() if one.drained]
+        nodes = [deletion.node for deletion in self._nodes.values() if deletion.drained]
         if not nodes:
-            return _NOBODY
+            return _NO_PODS
         rows, _ = self._snapshot.pods_on(np.array(nodes, dtype=np.int64))
-        return rows[self._running.want_room(rows)]
+        return rows[self._classifier.needs_node(rows)]
 
     def in_progress(self) -> tuple[int, int]:
         """Return the numbers of empty-node deletions and of drains in progress."""
-        drained = sum(one.drained for one in self._nodes.values())
+        drained = sum(deletion.drained for deletion in self._nodes.values())
         return len(self._nodes) - drained, drained
 
     def by_group(self) -> Ints:
         """Return the number of deletions in progress per group, int64[G]."""
-        of = self._provider.group_of()[list(self._nodes)] if self._nodes else np.zeros(0, dtype=np.int32)
-        return np.bincount(of[of >= 0], minlength=len(self._provider.groups))
+        groups = self._provider.group_of()[list(self._nodes)] if self._nodes else np.zeros(0, dtype=np.int32)
+        return np.bincount(groups[groups >= 0], minlength=len(self._provider.groups))
 
     def next_ns(self) -> int | None:
         """Return when the next step is due, or None."""
         return self._next_ns
 
-    def acts_ns(self) -> int:
+    def next_action_ns(self) -> int:
         """Return the time before which `proceed` has no effect, unless a pod leaves one of the nodes."""
-        times, found = self._times, NEVER
+        times, earliest_ns = self._times, NEVER
         if not self._nodes:
-            return found
-        held = self._snapshot.held(np.array(self.gone())).tolist()
-        for one, staying, leaving in zip(self._nodes.values(), *held, strict=True):
-            waits = one.started and one.drained and (staying or leaving)
-            patient_ns = one.since_ns + min(times.delay_ns + times.refused_ns, times.most_ns) if waits else 0
-            found = min(found, max(one.next_ns, patient_ns))
-        return found
+            return earliest_ns
+        counts = self._snapshot.count_pods_to_evict(np.array(self.deleting_nodes())).tolist()
+        for deletion, to_evict, terminating in zip(self._nodes.values(), *counts, strict=True):
+            waits = deletion.started and deletion.drained and (to_evict or terminating)
+            deadline_ns = deletion.since_ns + min(times.delay_ns + times.eviction_timeout_ns, times.timeout_ns) if waits else 0
+            earliest_ns = min(earliest_ns, max(deletion.next_ns, deadline_ns))
+        return earliest_ns
 
-    def pass_over(self, before_ns: int) -> None:
+    def skip_polls(self, before_ns: int) -> None:
         """Skip the polls before `before_ns`, which would have had no effect."""
         if self._next_ns is not None and self._next_ns < before_ns:
-            for one in self._nodes.values():
-                one.next_ns = max(one.next_ns, before_ns + (one.next_ns - before_ns) % self._times.poll_ns)
-            self._look_for_next()
+            for deletion in self._nodes.values():
+                deletion.next_ns = max(deletion.next_ns, before_ns + (deletion.next_ns - before_ns) % self._times.poll_ns)
+            self._update_next_ns()
 
-    def _look_for_next(self) -> None:
+    def _update_next_ns(self) -> None:
         # Cached because `next_ns` is called several times per time step.
-        self._next_ns = min((one.next_ns for one in self._nodes.values()), default=None)
+        self._next_ns = min((deletion.next_ns for deletion in self._nodes.values()), default=None)
 
-    def proceed(self, now_ns: int) -> list[Ended]:
+    def proceed(self, now_ns: int) -> list[DeletionResult]:
         """Advance the deletions that are due, and return those that ended."""
-        due = [one for one in self._nodes.values() if one.next_ns <= now_ns]
+        due = [deletion for deletion in self._nodes.values() if deletion.next_ns <= now_ns]
         if not due:
             return []
-        held = zip(due, *self._snapshot.held(np.array([one.node for one in due])).tolist(), strict=True)
-        ended = [over for one, staying, leaving in held if (over := self._go_on(one, leaving, not staying, now_ns))]
-        for over in ended:
-            del self._nodes[over.node]
-        self._look_for_next()
+        counts = zip(due, *self._snapshot.count_pods_to_evict(np.array([deletion.node for deletion in due])).tolist(), strict=True)
+        ended = [result for deletion, to_evict, terminating in counts if (result := self._advance(deletion, terminating, not to_evict, now_ns))]
+        for result in ended:
+            del self._nodes[result.node]
+        self._update_next_ns()
         return ended
 
-    def _go_on(self, one: _Deletion, leaving: int, all_leave: bool, now_ns: int) -> Ended | None:
+    def _advance(self, deletion: _Deletion, terminating: int, all_evicted: bool, now_ns: int) -> DeletionResult | None:
         """Advance one deletion. Terminating pods delay it, and DaemonSet pods are deleted with the node."""
-        if not self._state.node_alive[one.node]:
-            return Ended(one.node, True, one.drained, one.reason)
-        waited_ns = now_ns - one.since_ns
-        if all_leave and not (leaving and (one.drained or waited_ns < self._times.leaving_ns)):
-            self._evictor.forget(one.node)
-            self._provider.terminate(one.node, now_ns)
-            return Ended(one.node, True, one.drained, one.reason)
-        blocked = not one.drained and not one.started and not all_leave
-        refused = one.started and not all_leave and waited_ns >= self._times.delay_ns + self._times.refused_ns
-        if blocked or refused or waited_ns >= self._times.most_ns:
-            return self._keep(one, now_ns)
-        if not one.started:
-            one.started = True
-            self._evictor.drain(one.node, one.reason, now_ns, self._spared(one.node))
-        one.next_ns = now_ns + self._times.poll_ns
+        if not self._state.node_alive[deletion.node]:
+            return DeletionResult(deletion.node, True, deletion.drained, deletion.reason)
+        elapsed_ns = now_ns - deletion.since_ns
+        if all_evicted and not (terminating and (deletion.drained or elapsed_ns < self._times.terminating_ns)):
+            self._evictor.forget(deletion.node)
+            self._provider.terminate(deletion.node, now_ns)
+            return DeletionResult(deletion.node, True, deletion.drained, deletion.reason)
+        blocked = not deletion.drained and not deletion.started and not all_evicted
+        eviction_timed_out = deletion.started and not all_evicted and elapsed_ns >= self._times.delay_ns + self._times.eviction_timeout_ns
+        if blocked or eviction_timed_out or elapsed_ns >= self._times.timeout_ns:
+            return self._abort(deletion, now_ns)
+        if not deletion.started:
+            deletion.started = True
+            self._evictor.drain(deletion.node, deletion.reason, now_ns, self._expendable_pods(deletion.node))
+        deletion.next_ns = now_ns + self._times.poll_ns
         return None
 
-    def _spared(self, node: int) -> Ints | None:
+    def _expendable_pods(self, node: int) -> Ints | None:
         """Return the expendable pods, which upstream does not evict. They are deleted with the node."""
-        if not self._running.some_are_expendable:
+        if not self._classifier.has_expendable:
             return None
         rows = self._state.pods_on(node)
-        return rows[self._running.expendable(rows)]
+        return rows[self._classifier.expendable(rows)]
 
-    def _keep(self, one: _Deletion, now_ns: int) -> Ended:
+    def _abort(self, deletion: _Deletion, now_ns: int) -> DeletionResult:
         """Abort a deletion, because pods were bound to an empty node before its taint, or the drain failed."""
-        taints = tuple(taint for taint in self._state.node_taints(one.node) if taint != TAINT)
-        self._state.update_node(one.node, taints=taints)
-        if one.started:
-            self._evictor.uncordon(one.node, now_ns)
-        return Ended(one.node, False, one.drained, one.reason)
+        taints = tuple(taint for taint in self._state.node_taints(deletion.node) if taint != TAINT)
+        self._state.update_node(deletion.node, taints=taints)
+        if deletion.started:
+            self._evictor.uncordon(deletion.node, now_ns)
+        return DeletionResult(deletion.node, False, deletion.drained, deletion.reason)

@@ -36,7 +36,7 @@ class ManagedGroup:
 
 
 @dataclass(frozen=True)
-class Refusal:
+class LaunchFailure:
     """Requested nodes that the cloud did not provide.
 
     group     : index of the node group
@@ -46,7 +46,7 @@ class Refusal:
     group: int
     count: int
     reason: str
-    late: bool = False
+    timed_out: bool = False
 
 
 class LaunchedPort(Protocol):
@@ -86,19 +86,19 @@ class NodeProviderPort(Protocol):
     def launch(self, group: int, count: int, now_ns: int) -> Sequence[LaunchedPort]:
         """Request `count` nodes of a group, and return the accepted launches. Each node joins after it boots."""
 
-    def take_refusals(self, late_ns: int, now_ns: int) -> list[Refusal]:
+    def take_failures(self, late_ns: int, now_ns: int) -> list[LaunchFailure]:
         """Return the launches that failed since the previous call.
 
         Upcoming nodes that were requested before `late_ns` are canceled and reported as timed out.
         """
 
-    def gives_up_ns(self, after_ns: int) -> int:
+    def next_failure_ns(self, after_ns: int) -> int:
         """Return the time until which `take_failures` returns nothing, if launches time out after `after_ns`.
 
         Returns 0 if a failure is already waiting, and NEVER if no node is upcoming.
         """
 
-    def soonest_boots(self) -> Ints:
+    def min_boot_times(self) -> Ints:
         """Return lower bounds on boot times in ns, as far as they are known.
 
         Entry k is a lower bound for each of the next k + 1 launches.

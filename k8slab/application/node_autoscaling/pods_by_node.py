@@ -17,7 +17,7 @@ from k8slab.domain.columns import with_room
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
 if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.cluster_snapshot import Holders
+    from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
 _BOUND: Final = VERBS.index("BOUND")
 _FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
@@ -30,26 +30,26 @@ class PodsByNode:
         self._state = state
         bound = np.flatnonzero(state.pod_node >= 0)
         # Applied with the first events, so that no kernel is compiled before the run starts.
-        self._untold = [(np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))]
+        self._initial_events = [(np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))]
 
     @cached_property
-    def holders(self) -> Holders:
+    def lists(self) -> PodsByNodeIndex:
         """The linked lists, as the kernels take them."""
-        return kernels.cluster_snapshot.Holders(*np.zeros((5, 0), dtype=np.int64))
+        return kernels.cluster_snapshot.PodsByNodeIndex(*np.zeros((5, 0), dtype=np.int64))
 
-    def move(self, done: Record, free: Ints | None = None) -> None:
+    def apply_events(self, record: Record, free: Ints | None = None) -> None:
         """Apply the next journal events. If given, `free`, int64[>= N, R], is updated in place too."""
         nodes, request = self._state.node_count, self._state.pod_request
-        if nodes > len(self.holders.first) or len(request) > len(self.holders.node):
+        if nodes > len(self.lists.first) or len(request) > len(self.lists.node):
             rows = nodes, nodes, len(request), len(request), len(request)
-            self.holders = kernels.cluster_snapshot.Holders(*map(with_room, self.holders, rows, [-1] * 5))
+            self.lists = kernels.cluster_snapshot.PodsByNodeIndex(*map(with_room, self.lists, rows, [-1] * 5))
         free = np.empty((nodes, 0), dtype=np.int64) if free is None else free
-        for told in (*self._untold, done[:3]):
-            kernels.cluster_snapshot.move(*told, _BOUND, _FREES, request, self.holders, free)
-        self._untold.clear()
+        for events in (*self._initial_events, record[:3]):
+            kernels.cluster_snapshot.apply_pod_events(*events, _BOUND, _FREES, request, self.lists, free)
+        self._initial_events.clear()
 
-    def on(self, nodes: Ints) -> tuple[Ints, Ints]:
+    def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""
-        begins = np.empty(len(nodes) + 1, dtype=np.int64)
-        rows = kernels.cluster_snapshot.pods_on(nodes, self.holders, begins)
-        return rows, np.arange(len(nodes)).repeat(begins[1:] - begins[:-1])
+        offsets = np.empty(len(nodes) + 1, dtype=np.int64)
+        rows = kernels.cluster_snapshot.pods_on(nodes, self.lists, offsets)
+        return rows, np.arange(len(nodes)).repeat(offsets[1:] - offsets[:-1])

@@ -10,18 +10,18 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns, with_room
-from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import VERBS, ClusterStatePort, Record
 
-Kinds = npt.NDArray[np.int8]
+DrainStatuses = npt.NDArray[np.int8]
 
-SYSTEM: Final = "kube-system"
+SYSTEM_NAMESPACE: Final = "kube-system"
 
 # Drain statuses. A pod is rescheduled (MOVES), is deleted with its node (STAYS), or blocks the drain.
 MOVES, STAYS, BARE, LOCAL, UNSAFE, SYSTEM_POD = range(6)
-BLOCKERS: Final[Mapping[int, str]] = {
+BLOCK_REASONS: Final[Mapping[int, str]] = {
     BARE: "NotReplicated",
     LOCAL: "LocalStorageRequested",
     UNSAFE: "NotSafeToEvictAnnotation",
@@ -29,7 +29,7 @@ BLOCKERS: Final[Mapping[int, str]] = {
 }
 
 
-class PodKinds:
+class DrainClassifier:
     """Determines the drain status of each pod.
 
     daemons          : maps pod rows to a mask of DaemonSet pods
@@ -48,43 +48,43 @@ class PodKinds:
         expendable_below: int = -(2**31),
     ) -> None:
         self._state = state
-        self._daemons = daemons
+        self._is_daemon = daemons
         self._bare_block = bare_block
         self._protected = protected
         self._expendable_below = expendable_below
-        self._kind: Kinds = np.zeros(0, dtype=np.int8)
-        self._room = self._kind
+        self._statuses: DrainStatuses = np.zeros(0, dtype=np.int8)
+        self._buffer = self._statuses
 
-    def judged(self) -> Kinds:
+    def all_statuses(self) -> DrainStatuses:
         """Return the drain status of every pod, int8[P], ignoring termination. Do not modify the array."""
         count = self._state.pod_count
-        if count > len(self._kind):
-            new, self._room = np.arange(len(self._kind), count), with_room(self._room, count)
-            self._room[new] = self._judge(new)
-            self._kind = self._room[:count]
-        return self._kind
+        if count > len(self._statuses):
+            new, self._buffer = np.arange(len(self._statuses), count), with_room(self._buffer, count)
+            self._buffer[new] = self._classify(new)
+            self._statuses = self._buffer[:count]
+        return self._statuses
 
-    def kinds(self, rows: Ints) -> Kinds:
+    def statuses(self, rows: Ints) -> DrainStatuses:
         """Return the drain status of these pods, int8[n]. A terminating pod has the status STAYS."""
-        kinds = self.owned_kinds(rows)
-        kinds[self._state.pod_leaving[rows].nonzero()] = STAYS
-        return kinds
+        statuses = self.base_statuses(rows)
+        statuses[self._state.pod_leaving[rows].nonzero()] = STAYS
+        return statuses
 
-    def owned_kinds(self, rows: Ints) -> Kinds:
+    def base_statuses(self, rows: Ints) -> DrainStatuses:
         """Return the status, int8[n], that these pods had before any termination or deletion."""
-        return self.judged()[rows]
+        return self.all_statuses()[rows]
 
-    def want_room(self, rows: Ints) -> npt.NDArray[np.bool_]:
+    def needs_node(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """Return which of these pods on draining nodes still need another node, bool[n].
 
         A terminating pod with a controller has a replacement, which is counted instead. A bare pod is requeued itself.
         A StatefulSet creates the replacement later, and upstream reserves no capacity for it.
         """
         replaced = (self._state.pod_leaving[rows] != 0) & (self._state.pod_owner[rows] >= 0)
-        return np.asarray((self.owned_kinds(rows) != STAYS) & ~replaced)
+        return np.asarray((self.base_statuses(rows) != STAYS) & ~replaced)
 
     @property
-    def some_are_expendable(self) -> bool:
+    def has_expendable(self) -> bool:
         """Whether an expendable pod has ever existed."""
         return self._state.lowest_priority < self._expendable_below
 
@@ -92,74 +92,74 @@ class PodKinds:
         """Return which of these pods are expendable, bool[n]."""
         return np.asarray(self._state.pod_priority[rows] < self._expendable_below)
 
-    def left_out(self, rows: Ints, skipped: Skipped) -> npt.NDArray[np.bool_]:
+    def is_ignored(self, rows: Ints, ignored: IgnoredPods) -> npt.NDArray[np.bool_]:
         """Return which of these pods are excluded from both usage and capacity, bool[n]."""
         pods = self._state.pod_columns(rows)
-        found = np.zeros(len(rows), dtype=np.bool_)
-        if skipped.daemon_sets:
-            found |= self._daemons(rows) | _controlled(pods.specs, "DaemonSet")
-        if skipped.mirrors:
-            found |= _controlled(pods.specs, "Node")
+        matches = np.zeros(len(rows), dtype=np.bool_)
+        if ignored.daemon_sets:
+            matches |= self._is_daemon(rows) | _has_controller(pods.specs, "DaemonSet")
+        if ignored.mirrors:
+            matches |= _has_controller(pods.specs, "Node")
         # Expendable pods are already excluded from usage.
-        return found & ~self.expendable(rows)
+        return matches & ~self.expendable(rows)
 
-    def _judge(self, rows: Ints) -> Kinds:
+    def _classify(self, rows: Ints) -> DrainStatuses:
         pods = self._state.pod_columns(rows)
-        kind: Kinds = np.zeros(len(rows), dtype=np.int8)
-        safe, unsafe = _labelled(pods, SAFE_TO_EVICT, "true"), _labelled(pods, SAFE_TO_EVICT, "false")
-        system = pods.namespaces.equals(SYSTEM)
+        status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
+        safe, unsafe = _has_label(pods, SAFE_TO_EVICT, "true"), _has_label(pods, SAFE_TO_EVICT, "false")
+        system = pods.namespaces.equals(SYSTEM_NAMESPACE)
         if system.any() and self._protected is not None:
             system &= ~self._protected(rows)
         if self._bare_block:
-            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods.specs)] = BARE
-        kind[system] = SYSTEM_POD
-        kind[_labelled(pods, LOCAL_STORAGE, "true")] = LOCAL
-        kind[safe] = MOVES
-        kind[unsafe] = UNSAFE
-        kind[self._daemons(rows) | of_nodes(pods.specs) | self.expendable(rows)] = STAYS
-        return kind
+            status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
+        status[system] = SYSTEM_POD
+        status[_has_label(pods, LOCAL_STORAGE, "true")] = LOCAL
+        status[safe] = MOVES
+        status[unsafe] = UNSAFE
+        status[self._is_daemon(rows) | is_node_bound(pods.specs) | self.expendable(rows)] = STAYS
+        return status
 
 
-class RunningPods(PodKinds):
+class RunningPods(DrainClassifier):
     """Also tracks the bound pods in binding order, without scanning all pod rows."""
 
     def __init__(self, state: ClusterStatePort, daemons: Callable[[Ints], npt.NDArray[np.bool_]], **rules: Any) -> None:
         super().__init__(state, daemons, **rules)
         self._rows: Ints = np.flatnonzero(state.pod_node >= 0)
         self._bound: list[Ints] = []
-        self._left = False
+        self._any_unbound = False
 
-    def heed(self, done: Record) -> None:
+    def apply_events(self, record: Record) -> None:
         """Apply journal events."""
-        self._bound.append(done.pod[done.verb == VERBS.index("BOUND")])
-        self._left = self._left or VERBS.index("UNBOUND") in done.verb
+        self._bound.append(record.pod[record.verb == VERBS.index("BOUND")])
+        self._any_unbound = self._any_unbound or VERBS.index("UNBOUND") in record.verb
 
     def rows(self) -> Ints:
         """Return the rows of the bound pods in binding order."""
         rows: Ints = np.concatenate([self._rows, *self._bound])
         rows = rows[self._state.pod_node[rows] >= 0]
-        if self._left and self._bound and len(rows):
+        if self._any_unbound and self._bound and len(rows):
             # A pod that was unbound and bound again appears twice. Keep its last binding.
             _, last = np.unique(rows[::-1], return_index=True)
             rows = rows[np.sort(len(rows) - 1 - last)]
-        self._rows, self._left = rows, False
+        self._rows, self._any_unbound = rows, False
         self._bound.clear()
         return self._rows
 
 
-def of_nodes(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:
+def is_node_bound(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:
     """Return which specs, bool[n], belong to pods that are tied to their node: DaemonSet and static pods."""
     # Static pods are owned by their node.
-    return _controlled(specs, "DaemonSet", "Node")
+    return _has_controller(specs, "DaemonSet", "Node")
 
 
-def _labelled(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
+def _has_label(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
     column = pods.labels.get(key)
     return column.equals(value) if column is not None else np.zeros(len(pods), dtype=np.bool_)
 
 
-def _controlled(specs: Codes[PodSpec], *kinds: str) -> npt.NDArray[np.bool_]:
+def _has_controller(specs: Codes[PodSpec], *kinds: str) -> npt.NDArray[np.bool_]:
     """Return which specs, bool[n], have a controller. If `kinds` are given, it must be one of them."""
     owners = [spec.owner for spec in specs.values]
-    found = [owner is not None and (not kinds or owner.kind in kinds) for owner in owners]
-    return np.array([*found, False], dtype=np.bool_)[specs.codes]
+    matches = [owner is not None and (not kinds or owner.kind in kinds) for owner in owners]
+    return np.array([*matches, False], dtype=np.bool_)[specs.codes]

@@ -10,13 +10,13 @@ from typing import Final
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.node_autoscaling.cluster_snapshot import NOTHING_KEPT, ClusterSnapshot, Kept
-from k8slab.application.node_autoscaling.feasibility import Fits
-from k8slab.application.node_autoscaling.new_pod_delay import YoungPods
+from k8slab.application.node_autoscaling.cluster_snapshot import NO_RESERVATIONS, ClusterSnapshot, Reservations
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
+from k8slab.application.node_autoscaling.new_pod_delay import NewPodDelay
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes32
-from k8slab.domain.devices import counts_devices
+from k8slab.domain.devices import has_device_resources
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
@@ -24,7 +24,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import cluster_ca
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.kernels.runtime.fast_forward_columns import NONE_UPCOMING, Upcoming
+from k8slab.kernels.runtime.fast_forward_columns import NO_UPCOMING_NODES, UpcomingNodes
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import fill_by_policy, pack_by_policy
 
@@ -32,8 +32,8 @@ _UNREADY: Final = "not ready for scale-up"
 _BACKOFF: Final = "in backoff after failed scale-up"
 _AT_MAX: Final = "max node group size reached"
 _CLUSTER_FULL: Final = "max cluster size reached"
-_NOBODY: Final[Ints] = np.zeros(0, dtype=np.int64)
-_DESCRIBED: Final = "node(s) didn't match the pod's tolerations or affinity"
+_NO_PODS: Final[Ints] = np.zeros(0, dtype=np.int64)
+_NO_MATCH: Final = "node(s) didn't match the pod's tolerations or affinity"
 
 
 @dataclass(frozen=True)
@@ -60,50 +60,50 @@ class ScaleUpPlan:
     group: int
     count: int
     helped: Ints
-    kept: Kept
+    reserved: Reservations
     unhelped: Ints
     reasons: dict[int, str] = field(default_factory=dict)
     options: int = 0
     too_early: bool = False
 
-    def told(self) -> str:
+    def format_reasons(self) -> str:
         """Summarize why no group fits, as in "2 max node group size reached, 1 Insufficient cpu"."""
         counts = Counter(self.reasons.values())
-        return ", ".join(f"{count} {reason}" for reason, count in sorted(counts.items(), key=lambda one: one[::-1]))
+        return ", ".join(f"{count} {reason}" for reason, count in sorted(counts.items(), key=lambda item: item[::-1]))
 
 
-_NO_PLAN: Final = ScaleUpPlan(-1, 0, _NOBODY, NOTHING_KEPT, _NOBODY)
+_NO_PLAN: Final = ScaleUpPlan(-1, 0, _NO_PODS, NO_RESERVATIONS, _NO_PODS)
 
 
-class ScaleUp:
+class ScaleUpPlanner:
     """Plans one scale-up. `expander` chooses among the expansion options, or returns None."""
 
     def __init__(
         self,
         state: ClusterStatePort,
         provider: NodeProviderPort,
-        fits: Fits,
+        feasibility: FeasibilityCache,
         snapshot: ClusterSnapshot,
         policy: Policy,
         backoff: GroupBackoff,
-        choose: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
+        expander: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
         limits: ScaleUpLimits,
-        young: YoungPods,
+        pod_delay: NewPodDelay,
     ) -> None:
         self._state = state
         self._provider = provider
-        self._fits = fits
+        self._feasibility = feasibility
         self._snapshot = snapshot
         self._policy = policy
         self._backoff = backoff
-        self._choose = choose
+        self._expander = expander
         self._limits = limits
-        self._young = young
-        self._has_devices = counts_devices(state.schema.names)
-        self._rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
+        self._pod_delay = pod_delay
+        self._has_devices = has_device_resources(state.schema.names)
+        self._resource_rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
         self._node_shapes = [self._node_shape(group) for group in provider.groups]
         self._shapes: dict[int, PodShape] = {}
-        self._rooms: Ints = np.array([group.template.room for group in provider.groups], dtype=np.int64)
+        self._available: Ints = np.array([group.template.available for group in provider.groups], dtype=np.int64)
 
     def plan(self, pod_rows: Ints, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
         """Plan a scale-up for these pending pods, without changing the state.
@@ -112,109 +112,109 @@ class ScaleUp:
         """
         if not len(pod_rows):
             return _NO_PLAN
-        pods, promised = self._without_promised(pod_rows)
+        pods, nominated = self._split_nominated(pod_rows)
         # Use ~ because negating the lowest int32 priority overflows.
         pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
-        nodes = self._room_anyway(pods, self._fits.class_of(pods), promised)
-        nowhere = nodes < 0
-        there = (nodes < self._state.node_count) ^ nowhere
-        kept = Kept(pods[there], nodes[there].astype(np.int64, copy=False))
-        if len(promised.pods):
-            kept = Kept(np.concatenate([promised.pods, kept.pods]), np.concatenate([promised.nodes, kept.nodes]))
-        left = self._young.old_enough(pods[nowhere], now_ns)
-        if not len(left):
-            return ScaleUpPlan(-1, 0, _NOBODY, kept, _NOBODY)
-        if self._young.are_all_new(left, now_ns):
-            return ScaleUpPlan(-1, 0, _NOBODY, kept, _NOBODY, too_early=True)
-        return self._best(left, self._fits.class_of(left), kept, now_ns, unready)
+        nodes = self._place_without_scale_up(pods, self._feasibility.class_of(pods), nominated)
+        unplaced = nodes < 0
+        on_existing = (nodes < self._state.node_count) ^ unplaced
+        reserved = Reservations(pods[on_existing], nodes[on_existing].astype(np.int64, copy=False))
+        if len(nominated.pods):
+            reserved = Reservations(np.concatenate([nominated.pods, reserved.pods]), np.concatenate([nominated.nodes, reserved.nodes]))
+        remaining = self._pod_delay.old_enough(pods[unplaced], now_ns)
+        if not len(remaining):
+            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS)
+        if self._pod_delay.are_all_new(remaining, now_ns):
+            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS, too_early=True)
+        return self._best_plan(remaining, self._feasibility.class_of(remaining), reserved, now_ns, unready)
 
     # -- pods that need new nodes -------------------------------------------------------
 
-    def upcoming(self) -> Upcoming:
+    def upcoming(self) -> UpcomingNodes:
         """Return the upcoming nodes and the pods that may use them, or none if GPU devices are tracked."""
         if self._has_devices:
-            return NONE_UPCOMING
-        fits = self._fits
-        return Upcoming(self._snapshot.upcoming(), self._rooms, fits.classes(), fits.request, fits.on_template)
+            return NO_UPCOMING_NODES
+        feasibility = self._feasibility
+        return UpcomingNodes(self._snapshot.upcoming(), self._available, feasibility.classes(), feasibility.request, feasibility.on_template)
 
-    def _without_promised(self, pods: Ints) -> tuple[Ints, Kept]:
+    def _split_nominated(self, pods: Ints) -> tuple[Ints, Reservations]:
         """Return the pods without a live nominated node, and reservations for those that have one."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
-        promised = nodes >= 0
-        if not np.count_nonzero(promised):
-            return pods, NOTHING_KEPT
-        promised[promised] = self._state.node_alive[nodes[promised]]
-        return pods[~promised], Kept(pods[promised], nodes[promised])
+        nominated = nodes >= 0
+        if not np.count_nonzero(nominated):
+            return pods, NO_RESERVATIONS
+        nominated[nominated] = self._state.node_alive[nodes[nominated]]
+        return pods[~nominated], Reservations(pods[nominated], nodes[nominated])
 
-    def _room_anyway(self, pods: Ints, classes: Codes32, promised: Kept) -> Ints:
+    def _place_without_scale_up(self, pods: Ints, classes: Codes32, nominated: Reservations) -> Ints:
         """Place the pods on existing nodes, then on upcoming nodes. Return each pod's node, or -1."""
-        coming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
-        if self._slow(classes):
+        upcoming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
+        if self._needs_plugins(classes):
             groups, state = self._provider.groups, self._state
-            templates = [groups[group].template for group in coming.tolist()]
+            templates = [groups[group].template for group in upcoming.tolist()]
             return fill_by_policy(self._policy, self._snapshot.node_columns(), templates, state.pod_columns(pods))
-        return self._snapshot.find_room(classes, promised, coming, self._rooms)
+        return self._snapshot.simulate_first_fit(classes, nominated, upcoming, self._available)
 
-    def _slow(self, classes: Codes32) -> bool:
-        return bool(self._policy.scores) or self._fits.any_relational(classes)
+    def _needs_plugins(self, classes: Codes32) -> bool:
+        return bool(self._policy.scores) or self._feasibility.any_relational(classes)
 
     # -- expansion options ----------------------------------------------------------------
 
-    def _best(self, pods: Ints, classes: Codes32, kept: Kept, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
+    def _best_plan(self, pods: Ints, classes: Codes32, reserved: Reservations, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
         members: dict[int, list[int]] = {}
-        for place, pod_class in enumerate(classes.tolist()):
-            members.setdefault(pod_class, []).append(place)
+        for index, pod_class in enumerate(classes.tolist()):
+            members.setdefault(pod_class, []).append(index)
         sizes = self.sizes()
         reasons: dict[int, str] = {}
         options: list[tuple[ExpansionOption, int, Ints]] = []
         helped_by_any = np.zeros(len(pods), dtype=np.bool_)
         for number, group in enumerate(self._provider.groups):
-            most, reasons[number] = (0, _UNREADY) if unready[number] else self._most(group, number, sizes, now_ns)
-            if most < 1:
+            max_nodes, reasons[number] = (0, _UNREADY) if unready[number] else self._max_increase(group, number, sizes, now_ns)
+            if max_nodes < 1:
                 continue
-            count, helped = self._estimate(group, number, pods, members, most)
+            count, helped = self._estimate(group, number, pods, members, max_nodes)
             if group.all_or_nothing and count:
                 count = group.max_size
             if not count or not len(helped):
-                reasons[number] = self._why_not(group, number, int(classes[0]))
+                reasons[number] = self._rejection_reason(group, number, int(classes[0]))
                 continue
             helped_by_any[helped] = True
             if len(helped) < len(pods):
-                left = np.ones(len(pods), dtype=np.bool_)
-                left[helped] = False
-                why = self._why_not(group, number, int(classes[np.argmax(left)]))
-                reasons[number] = _AT_MAX if count >= most else why
+                remaining = np.ones(len(pods), dtype=np.bool_)
+                remaining[helped] = False
+                reason = self._rejection_reason(group, number, int(classes[np.argmax(remaining)]))
+                reasons[number] = _AT_MAX if count >= max_nodes else reason
             options.append((self._option(group, number, count, classes[helped]), number, helped))
-        best = self._choose([option for option, _, _ in options]) if options else None
+        best = self._expander([option for option, _, _ in options]) if options else None
         unhelped = pods[~helped_by_any]
         if best is None:
-            return ScaleUpPlan(-1, 0, _NOBODY, kept, unhelped, reasons)
-        _, number, helped = next(one for one in options if one[0] is best)
-        return ScaleUpPlan(number, best.node_count, pods[helped], kept, unhelped, reasons, len(options))
+            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, unhelped, reasons)
+        _, number, helped = next(item for item in options if item[0] is best)
+        return ScaleUpPlan(number, best.node_count, pods[helped], reserved, unhelped, reasons, len(options))
 
     def sizes(self) -> Ints:
         """Return the target size of each group, int64[G], which includes upcoming nodes."""
         return self._snapshot.upcoming() + self._snapshot.counts().by_group
 
-    def _most(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
+    def _max_increase(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
         """Return how many nodes may be added to the group, and the reason if that is 0."""
-        if self._backoff.holds(group.name, now_ns):
+        if self._backoff.is_backed_off(group.name, now_ns):
             return 0, _BACKOFF
-        room = group.max_size - int(sizes[number])
+        headroom = group.max_size - int(sizes[number])
         if group.limit is not None:
-            alike = sum(int(sizes[k]) for k, other in enumerate(self._provider.groups) if other.kind == group.kind)
-            room = min(room, group.limit - alike)
-        whole = self._snapshot.counts().there + sum(self._snapshot.upcoming().tolist())
-        of_cluster = cluster_capacity_limit(self._limits.max_nodes_total, whole)
-        most = min_limit(self._limits.max_nodes_per_scale_up, of_cluster)
-        if room < 1 or (group.all_or_nothing and room < group.max_size):
+            same_type = sum(int(sizes[k]) for k, other in enumerate(self._provider.groups) if other.kind == group.kind)
+            headroom = min(headroom, group.limit - same_type)
+        cluster_size = self._snapshot.counts().total + sum(self._snapshot.upcoming().tolist())
+        cluster_limit = cluster_capacity_limit(self._limits.max_nodes_total, cluster_size)
+        max_nodes = min_limit(self._limits.max_nodes_per_scale_up, cluster_limit)
+        if headroom < 1 or (group.all_or_nothing and headroom < group.max_size):
             return 0, _AT_MAX
-        if most < 0 or (group.all_or_nothing and 0 < most < group.max_size):
+        if max_nodes < 0 or (group.all_or_nothing and 0 < max_nodes < group.max_size):
             return 0, _CLUSTER_FULL
-        return min_limit(most, room), ""
+        return min_limit(max_nodes, headroom), ""
 
     def _estimate(
-        self, group: ManagedGroup, number: int, pods: Ints, members: dict[int, list[int]], most: int
+        self, group: ManagedGroup, number: int, pods: Ints, members: dict[int, list[int]], max_nodes: int
     ) -> tuple[int, Ints]:
         """Return the number of nodes needed, and the indices of the pods that they would run.
 
@@ -222,24 +222,24 @@ class ScaleUp:
         """
         classes = [*members]
         order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
-        kinds, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
-        if self._slow(kinds):
+        class_ids, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
+        if self._needs_plugins(class_ids):
             count, placed = pack_by_policy(
                 self._policy, self._snapshot.node_columns(), group.template, self._state.pod_columns(pods),
-                [np.array(one) for one in groups], most,
+                [np.array(indices) for indices in groups], max_nodes,
             )  # fmt: skip
         else:
-            count, placed = self._pack(number, kinds, [*map(len, groups)], most)
-        helped = [place for one, n in zip(groups, placed, strict=True) for place in one[:n]]
+            count, placed = self._pack(number, class_ids, [*map(len, groups)], max_nodes)
+        helped = [index for indices, n in zip(groups, placed, strict=True) for index in indices[:n]]
         return count, np.array(sorted(helped), dtype=np.int64)
 
-    def _pack(self, number: int, kinds: Codes32, counts: list[int], most: int) -> tuple[int, list[int]]:
-        fits = self._fits
-        placed = np.zeros(len(kinds), dtype=np.int64)
+    def _pack(self, number: int, class_ids: Codes32, counts: list[int], max_nodes: int) -> tuple[int, list[int]]:
+        feasibility = self._feasibility
+        placed = np.zeros(len(class_ids), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
         used = kernels.repacking.pack_new(
-            kinds, np.array(counts, dtype=np.int64), fits.request, np.ascontiguousarray(fits.on_template[:, number]),
-            self._rooms[number], min(most, sum(counts) + len(counts)), placed, taken,
+            class_ids, np.array(counts, dtype=np.int64), feasibility.request, np.ascontiguousarray(feasibility.on_template[:, number]),
+            self._available[number], min(max_nodes, sum(counts) + len(counts)), placed, taken,
         )  # fmt: skip
         return int(used), placed.tolist()
 
@@ -247,25 +247,25 @@ class ScaleUp:
 
     def _shape(self, pod_class: int) -> PodShape:
         if pod_class not in self._shapes:
-            request = self._fits.request[pod_class]
-            self._shapes[pod_class] = PodShape(int(request[self._rows[0]]), int(request[self._rows[1]]))
+            request = self._feasibility.request[pod_class]
+            self._shapes[pod_class] = PodShape(int(request[self._resource_rows[0]]), int(request[self._resource_rows[1]]))
         return self._shapes[pod_class]
 
     def _node_shape(self, group: ManagedGroup) -> NodeShape:
-        has = group.template.allocatable[self._rows]
-        return NodeShape(int(has[0]), int(has[1]), int(has[2]), group.template.labels)
+        allocatable = group.template.allocatable[self._resource_rows]
+        return NodeShape(int(allocatable[0]), int(allocatable[1]), int(allocatable[2]), group.template.labels)
 
     def _option(self, group: ManagedGroup, number: int, count: int, classes: Codes32) -> ExpansionOption:
         # Pods of one class share a shape, which avoids creating one per pod.
-        kinds = sorted(classes.tolist())
-        names, shapes = tuple(f"class-{c}" for c in kinds), tuple(self._shape(c) for c in kinds)
+        class_ids = sorted(classes.tolist())
+        names, shapes = tuple(f"class-{c}" for c in class_ids), tuple(self._shape(c) for c in class_ids)
         return ExpansionOption(group.name, count, names, shapes, self._node_shapes[number], gpu=group.gpu)
 
-    def _why_not(self, group: ManagedGroup, number: int, pod_class: int) -> str:
+    def _rejection_reason(self, group: ManagedGroup, number: int, pod_class: int) -> str:
         """Return why a pod class does not fit the group's nodes."""
-        if not self._fits.on_template[pod_class, number]:
-            return _DESCRIBED
-        request, room = self._fits.request[pod_class], group.template.room
+        if not self._feasibility.on_template[pod_class, number]:
+            return _NO_MATCH
+        request, available = self._feasibility.request[pod_class], group.template.available
         names = self._state.schema.names
-        short = [name for name, want, has in zip(names, request, room, strict=True) if want > max(has, 0)]
+        short = [name for name, needed, free in zip(names, request, available, strict=True) if needed > max(free, 0)]
         return f"Insufficient {short[0]}" if short else "node(s) didn't satisfy the pod's rules about other pods"

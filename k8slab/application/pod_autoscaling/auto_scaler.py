@@ -12,7 +12,7 @@ from itertools import count
 from k8slab.application.runtime.ledger import Ledger
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
-from k8slab.domain.pod_autoscaling.threshold import next_to_leave, replicas_of, threshold_direction
+from k8slab.domain.pod_autoscaling.threshold import next_to_remove, replicas_of, threshold_direction
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.replicas import replicate
 from k8slab.errors import AdmissionRefused, InputError
@@ -99,15 +99,15 @@ class AutoScaler:
         """
         with self._ledger.lock:
             replicas = self._replicas(config)
-            leaving = next_to_leave(replicas)
+            victim = next_to_remove(replicas)
             if direction is ScalingDirection.UP:
                 try:
-                    self._ledger.pods.save_pod(self._one_more(config, replicas))
+                    self._ledger.pods.save_pod(self._new_replica(config, replicas))
                 except AdmissionRefused:
                     # Admission has already reported the rejection. No cooldown starts, so the next check retries.
                     return
-            elif direction is ScalingDirection.DOWN and leaving is not None:
-                self._ledger.remove(leaving)
+            elif direction is ScalingDirection.DOWN and victim is not None:
+                self._ledger.remove(victim)
             else:
                 return
             config.last_scale_time = from_ns(self._clock.now())
@@ -115,7 +115,7 @@ class AutoScaler:
     def _replicas(self, config: AutoScalingConfig) -> list[Pod]:
         return replicas_of(config, self._ledger.pods.list_pods(config.namespace))
 
-    def _one_more(self, config: AutoScalingConfig, replicas: Sequence[Pod]) -> Pod:
+    def _new_replica(self, config: AutoScalingConfig, replicas: Sequence[Pod]) -> Pod:
         name = self._free_name(config)
         fresh = Pod(name, name, config.namespace, "", PodPhase.PENDING, "", created_at=from_ns(self._clock.now()))
         if not replicas:

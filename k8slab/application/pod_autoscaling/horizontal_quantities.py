@@ -12,12 +12,12 @@ from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, MetricSpec, MetricUnavailable
 from k8slab.domain.ports import MetricsPort
 from k8slab.domain.resources import CPU
-from k8slab.kernels.pod_autoscaling.horizontal_columns import Metrics
+from k8slab.kernels.pod_autoscaling.horizontal_columns import HpaMetrics
 
 _MILLI: Final = 1000
 
 
-class Quantities:
+class MetricReader:
     """Maps each metric of a set of autoscalers to array rows, and reads its values.
 
     Custom metrics of different autoscalers share rows, because no pod has two autoscalers.
@@ -30,26 +30,26 @@ class Quantities:
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], names: Sequence[str]) -> None:
         self._names = list(names)
         self._specs = [(h, metric) for h, hpa in enumerate(hpas) for metric in hpa.metrics]
-        plain = {metric.resource for _, metric in self._specs if self._is_plain(metric)}
-        self.resources = [r for r, name in enumerate(self._names) if name in plain]
-        self.places = [self._place(metric, slot) for hpa in hpas for slot, metric in enumerate(hpa.metrics)]
-        self._slots = max((place[1] + 1 for place in self.places if place[0] < 0), default=0)
+        resource_names = {metric.resource for _, metric in self._specs if self._is_resource_metric(metric)}
+        self.resources = [r for r, name in enumerate(self._names) if name in resource_names]
+        self.locations = [self._locate(metric, slot) for hpa in hpas for slot, metric in enumerate(hpa.metrics)]
+        self._slots = max((location[1] + 1 for location in self.locations if location[0] < 0), default=0)
         self._untargeted = np.array([not metric.has_target for _, metric in self._specs], dtype=np.bool_)
-        self.plain = bool(self._specs) and all(self._is_plain(one) and one.has_target for _, one in self._specs)
-        self._others = [(m, h, one) for m, (h, one) in enumerate(self._specs) if not self._is_plain(one)]
+        self.resources_only = bool(self._specs) and all(self._is_resource_metric(spec) and spec.has_target for _, spec in self._specs)
+        self._custom_metrics = [(m, h, spec) for m, (h, spec) in enumerate(self._specs) if not self._is_resource_metric(spec)]
 
-    def _is_plain(self, metric: MetricSpec) -> bool:
+    def _is_resource_metric(self, metric: MetricSpec) -> bool:
         return metric.type == "Resource" and metric.resource in self._names
 
-    def _place(self, metric: MetricSpec, slot: int) -> tuple[int, int, int]:
-        if self._is_plain(metric):
+    def _locate(self, metric: MetricSpec, slot: int) -> tuple[int, int, int]:
+        if self._is_resource_metric(metric):
             r = self._names.index(metric.resource)
             return self.resources.index(r), r, _factor(metric)
         return -1, 0 if metric.type in ("Object", "External") else slot, 1
 
     def read(
         self,
-        looked_at: Metrics,
+        metric_columns: HpaMetrics,
         metrics: MetricsPort,
         rows: Ints,
         owners: Codes32,
@@ -57,37 +57,37 @@ class Quantities:
         now_ns: int,
     ) -> tuple[Ints, Ints, Ints, Ints, Ints]:
         """Return the five usage columns of the pods, and write values and failures to `metric_columns`."""
-        looked_at.failed[:] = self._untargeted
+        metric_columns.failed[:] = self._untargeted
         used, taken_ns = np.zeros((0, len(rows)), dtype=np.int64), np.zeros(0, dtype=np.int64)
         if self.resources:
             try:
                 used, taken_ns = metrics.resources(rows, self.resources, now_ns)
             except MetricUnavailable:
-                looked_at.failed[looked_at.column >= 0] = True
+                metric_columns.failed[metric_columns.column >= 0] = True
         shape = (self._slots, len(rows))
-        own, asked, own_taken = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.full(shape, NEVER)
-        for m, h, metric in self._others:
+        custom, requested, custom_taken_ns = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.full(shape, NEVER)
+        for m, h, metric in self._custom_metrics:
             try:
                 if metric.type in ("Object", "External"):
-                    looked_at.value[m] = min(sum(metrics.values(metric.name, now_ns)), NEVER)
+                    metric_columns.value[m] = min(sum(metrics.values(metric.name, now_ns)), NEVER)
                     continue
-                mine, slot = np.flatnonzero(owners == targets[h]), self.places[m][1]
+                members, slot = np.flatnonzero(owners == targets[h]), self.locations[m][1]
                 if metric.type == "Pods":
-                    own[slot, mine], own_taken[slot, mine] = metrics.pods(metric.name, rows[mine], now_ns)
+                    custom[slot, members], custom_taken_ns[slot, members] = metrics.pods(metric.name, rows[members], now_ns)
                 else:
-                    own[slot, mine], asked[slot, mine], own_taken[slot, mine] = self._container(
-                        metric, metrics, rows[mine], now_ns
+                    custom[slot, members], requested[slot, members], custom_taken_ns[slot, members] = self._read_container(
+                        metric, metrics, rows[members], now_ns
                     )
             except MetricUnavailable:
-                looked_at.failed[m] = True
-        return used, taken_ns, own, asked, own_taken
+                metric_columns.failed[m] = True
+        return used, taken_ns, custom, requested, custom_taken_ns
 
-    def _container(self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int) -> tuple[Ints, Ints, Ints]:
+    def _read_container(self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int) -> tuple[Ints, Ints, Ints]:
         if metric.type != "ContainerResource" or metric.resource not in self._names:
             raise MetricUnavailable("unknown_source", f"no {metric.type} metric for {metric.resource!r}")
         r, factor = self._names.index(metric.resource), _factor(metric)
-        used, asked, taken_ns = metrics.containers(metric.container or "", rows, r, now_ns)
-        return used * factor, asked * factor, taken_ns
+        used, requested, taken_ns = metrics.containers(metric.container or "", rows, r, now_ns)
+        return used * factor, requested * factor, taken_ns
 
 
 def _factor(metric: MetricSpec) -> int:

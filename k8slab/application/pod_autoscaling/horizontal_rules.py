@@ -23,7 +23,7 @@ from k8slab.domain.pod_autoscaling.horizontal.reconcile import (
     Reading,
     ScaleTarget,
     decide,
-    settle,
+    record_write,
     tolerance_of,
 )
 from k8slab.domain.pod_autoscaling.horizontal.values import (
@@ -51,17 +51,17 @@ from k8slab.kernels.pod_autoscaling.horizontal_columns import (
     UP,
     UTILIZATION,
     VALUE,
-    Counts,
-    Memory,
-    Metrics,
-    Pods,
-    Rules,
-    Sources,
-    Verdict,
+    HpaCounts,
+    HpaHistory,
+    HpaMetrics,
+    HpaPods,
+    HpaRules,
+    HpaVerdict,
+    UsageSources,
 )
 
 METRIC_TYPES: Final = ("Resource", "ContainerResource", "Pods", "Object", "External")
-# Reason text by row and code of `Verdict.reasons`. "" means that the condition is not set.
+# Reason text by row and code of `HpaVerdict.reasons`. "" means that the condition is not set.
 REASONS: Final = (
     ("SucceededGetScale", "ReadyForNewScale", "ScaleDownStabilized", "ScaleUpStabilized", "SucceededRescale",
      "FailedUpdateScale"),
@@ -75,35 +75,35 @@ _SELECT: Final = {"Max": MAX, "Min": MIN, "Disabled": DISABLED_POLICY}
 _LONG_AGO: Final = -(2**62)
 
 
-class HorizontalRules(Protocol):
+class HpaEngine(Protocol):
     """An engine that decides all autoscalers of a sync and keeps their history."""
 
-    verdict: Verdict
-    counts: Counts
+    verdict: HpaVerdict
+    counts: HpaCounts
 
-    def decide(self, now_ns: int, rules: Rules, metrics: Metrics, pods: Pods) -> None:
+    def decide(self, now_ns: int, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods) -> None:
         """Run one sync. Fills `verdict` and `counts`; filling `counts.sums` is optional."""
 
-    def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
+    def record_write(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
         """Record whether the scale that the last sync decided for an autoscaler was written."""
 
     def repeat(self, at_ns: int) -> None:
         """Update the history as if the last sync had repeated, with the same result, until `at_ns`."""
 
-    def kept(self) -> Any:
+    def checkpoint(self) -> Any:
         """Return a copy of the history for `restore`."""
 
-    def restore(self, kept: Any) -> None:
+    def restore(self, checkpoint: Any) -> None:
         """Restore the history from a checkpoint. Scale writes since then cannot be undone."""
 
 
-def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, window_ns: int) -> Rules:
+def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, window_ns: int) -> HpaRules:
     """Return the autoscalers' configuration as columns.
 
     The caller sets `spec` before each sync, and `ambiguous` once.
     """
     count = len(hpas)
-    sides = [[_side(hpa, side) for hpa in hpas] for side in (UP, DOWN)]
+    sides = [[_direction_rules(hpa, side) for hpa in hpas] for side in (UP, DOWN)]
     policies = [
         (int(policy.type == "Percent"), policy.value, policy.period_seconds * SECOND_NS)
         for side in sides
@@ -122,13 +122,13 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
         for side in (UP, DOWN)
     ]
     tolerances = [tolerance_of(hpa, config) for hpa in hpas]
-    return Rules(
-        least=np.array([hpa.min_replicas for hpa in hpas], dtype=np.int64),
-        most=np.array([hpa.max_replicas for hpa in hpas], dtype=np.int64),
+    return HpaRules(
+        min_replicas=np.array([hpa.min_replicas for hpa in hpas], dtype=np.int64),
+        max_replicas=np.array([hpa.max_replicas for hpa in hpas], dtype=np.int64),
         spec=np.zeros(count, dtype=np.int64),
         ambiguous=np.zeros(count, dtype=np.bool_),
-        by_rules=np.array([hpa.behavior is not None for hpa in hpas], dtype=np.bool_),
-        tolerance=np.array([[one.up for one in tolerances], [one.down for one in tolerances]], dtype=np.float64),
+        has_behavior=np.array([hpa.behavior is not None for hpa in hpas], dtype=np.bool_),
+        tolerance=np.array([[tolerance.up for tolerance in tolerances], [tolerance.down for tolerance in tolerances]], dtype=np.float64),
         window_ns=np.array(windows, dtype=np.int64).reshape(2, count),
         select=np.array([[_SELECT[rules.select_policy or "Max"] for rules in side] for side in sides], dtype=np.int8)
         .reshape(2, count),
@@ -143,11 +143,11 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
     )  # fmt: skip
 
 
-def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], places: Sequence[tuple[int, int, int]]) -> Metrics:
+def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], locations: Sequence[tuple[int, int, int]]) -> HpaMetrics:
     """Return the metrics as columns. `locations` holds the column, resource and factor of each metric."""
-    column, resource, factor = np.array(places, dtype=np.int64).reshape(len(places), 3).T
+    column, resource, factor = np.array(locations, dtype=np.int64).reshape(len(locations), 3).T
     specs = [metric for hpa in hpas for metric in hpa.metrics]
-    return Metrics(
+    return HpaMetrics(
         first=np.concatenate([[0], np.cumsum([len(hpa.metrics) for hpa in hpas], dtype=np.int64)]).astype(np.int64),
         kind=np.array([_kind(metric) for metric in specs], dtype=np.int8),
         target=np.array([metric.target for metric in specs], dtype=np.int64),
@@ -161,43 +161,43 @@ def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], places: Sequence[tup
     )
 
 
-def new_verdict(autoscalers: int, metrics: int) -> Verdict:
+def new_verdict(autoscalers: int, metrics: int) -> HpaVerdict:
     """Allocate an empty verdict."""
 
-    def numbers(count: int) -> Ints:
+    def zeros(count: int) -> Ints:
         return np.zeros(count, dtype=np.int64)
 
-    return Verdict(
-        numbers(metrics), numbers(metrics), numbers(metrics), numbers(autoscalers), numbers(autoscalers),
-        numbers(autoscalers), np.zeros(autoscalers, dtype=np.int8), np.zeros(autoscalers, dtype=np.int8),
-        numbers(autoscalers), np.zeros((3, autoscalers), dtype=np.int8), np.zeros(autoscalers, dtype=np.bool_),
+    return HpaVerdict(
+        zeros(metrics), zeros(metrics), zeros(metrics), zeros(autoscalers), zeros(autoscalers),
+        zeros(autoscalers), np.zeros(autoscalers, dtype=np.int8), np.zeros(autoscalers, dtype=np.int8),
+        zeros(autoscalers), np.zeros((3, autoscalers), dtype=np.int8), np.zeros(autoscalers, dtype=np.bool_),
     )  # fmt: skip
 
 
-def new_counts(autoscalers: int, metrics: int) -> Counts:
+def new_counts(autoscalers: int, metrics: int) -> HpaCounts:
     """Allocate empty counts."""
     status, serving, ready, matched = (np.zeros(autoscalers, dtype=np.int64) for _ in range(4))
-    return Counts(
+    return HpaCounts(
         np.zeros((metrics, 8), dtype=np.int64), status, serving, ready, matched, np.zeros(1, dtype=np.bool_),
         np.full(autoscalers, NEVER), np.zeros(autoscalers, dtype=np.bool_),
     )  # fmt: skip
 
 
-class ArrayRules:
+class CompiledHpaEngine:
     """The compiled engine, based on kernels.pod_autoscaling.horizontal.
 
     The sync period `period_ns` determines the size of the history buffers.
     """
 
-    def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], rules: Rules, period_ns: int) -> None:
+    def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], rules: HpaRules, period_ns: int) -> None:
         from k8slab.kernels.pod_autoscaling.horizontal import sync, sync_sampled
 
         count = len(hpas)
         passes = int(rules.window_ns.max(initial=0)) // period_ns + 3
         steps = int(rules.policies[:, 2].max(initial=0)) // period_ns + 3
         self._sync, self._sync_sampled = sync, sync_sampled
-        self._by_rules = rules.by_rules
-        self.memory = Memory(
+        self._has_behavior = rules.has_behavior
+        self.memory = HpaHistory(
             seen=np.zeros(count, dtype=np.bool_),
             proposed=np.zeros((count, passes), dtype=np.int64),
             proposed_ns=np.full((count, passes), _LONG_AGO),
@@ -209,23 +209,23 @@ class ArrayRules:
         metrics = sum(len(hpa.metrics) for hpa in hpas)
         self.verdict, self.counts = new_verdict(count, metrics), new_counts(count, metrics)
 
-    def decide(self, now_ns: int, rules: Rules, metrics: Metrics, pods: Pods) -> None:
+    def decide(self, now_ns: int, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods) -> None:
         self._sync(now_ns, rules, metrics, pods, self.counts, self.memory, self.verdict)
 
     def decide_sampled(
-        self, now_ns: int, rows: Ints, owners: Codes32, rules: Rules, metrics: Metrics, pods: Pods, sources: Sources
+        self, now_ns: int, rows: Ints, owners: Codes32, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods, sources: UsageSources
     ) -> None:
         """Like `decide`, but compute pod usage from `sources`. `pods` provides the scratch buffers."""
         columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict
-        plain_tuples = [each[:] for each in columns]
+        plain_tuples = [group[:] for group in columns]
         self._sync_sampled(now_ns, rows, owners, *plain_tuples)
 
-    def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
+    def record_write(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
         if not written:
             self.verdict.desired[autoscaler] = spec
             self.verdict.reasons[ABLE, autoscaler] = REASONS[ABLE].index("FailedUpdateScale")
             return
-        if not self._by_rules[autoscaler]:
+        if not self._has_behavior[autoscaler]:
             return
         change = int(self.verdict.desired[autoscaler]) - spec
         side, memory = UP if change > 0 else DOWN, self.memory
@@ -234,21 +234,21 @@ class ArrayRules:
         memory.steps_ns[side, autoscaler, at] = now_ns
         memory.steps_at[side, autoscaler] = at
 
-    def kept(self) -> tuple[npt.NDArray[Any], ...]:
+    def checkpoint(self) -> tuple[npt.NDArray[Any], ...]:
         memory = self.memory
         return memory.seen.copy(), memory.proposed.copy(), memory.proposed_ns.copy(), memory.at.copy()
 
-    def restore(self, kept: tuple[npt.NDArray[Any], ...]) -> None:
+    def restore(self, checkpoint: tuple[npt.NDArray[Any], ...]) -> None:
         memory = self.memory
-        for column, before in zip((memory.seen, memory.proposed, memory.proposed_ns, memory.at), kept, strict=True):
+        for column, before in zip((memory.seen, memory.proposed, memory.proposed_ns, memory.at), checkpoint, strict=True):
             column[:] = before
 
     def repeat(self, at_ns: int) -> None:
-        told = np.flatnonzero(self.verdict.reasons[LIMITED] != 0)
-        self.memory.proposed_ns[told, self.memory.at[told]] = at_ns
+        evaluated = np.flatnonzero(self.verdict.reasons[LIMITED] != 0)
+        self.memory.proposed_ns[evaluated, self.memory.at[evaluated]] = at_ns
 
 
-class ScalarRules:
+class ScalarHpaEngine:
     """The scalar engine, which calls `reconcile.decide` per autoscaler. It is the reference implementation."""
 
     def __init__(self, hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig) -> None:
@@ -259,67 +259,67 @@ class ScalarRules:
         metrics = sum(len(hpa.metrics) for hpa in hpas)
         self.verdict, self.counts = new_verdict(len(hpas), metrics), new_counts(len(hpas), metrics)
 
-    def decide(self, now_ns: int, rules: Rules, metrics: Metrics, pods: Pods) -> None:
+    def decide(self, now_ns: int, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods) -> None:
         self._decisions = []
-        self.counts.alters[0] = False
+        self.counts.time_dependent[0] = False
         for h, hpa in enumerate(self._hpas):
-            numbers = range(metrics.first[h], metrics.first[h + 1])
-            mine = np.flatnonzero(pods.target[pods.owner] == h).tolist()
-            matched = [scaled_pod(i, pods, metrics, numbers, hpa.metrics, now_ns) for i in mine]
-            there = [pod for pod in matched if not pod.deleting]
-            self.counts.status[h] = sum(pod.phase in ("Pending", "Running") for pod in there)
-            self.counts.serving[h] = sum(pod.phase == "Running" and pod.ready == "True" for pod in there)
-            self.counts.ready[h] = sum(pod.ready == "True" for pod in there)
+            metric_indices = range(metrics.first[h], metrics.first[h + 1])
+            pod_indices = np.flatnonzero(pods.target[pods.owner] == h).tolist()
+            matched = [scaled_pod(i, pods, metrics, metric_indices, hpa.metrics, now_ns) for i in pod_indices]
+            active = [pod for pod in matched if not pod.deleting]
+            self.counts.status[h] = sum(pod.phase in ("Pending", "Running") for pod in active)
+            self.counts.serving[h] = sum(pod.phase == "Running" and pod.ready == "True" for pod in active)
+            self.counts.ready[h] = sum(pod.ready == "True" for pod in active)
             self.counts.matched[h] = len(matched)
-            self.counts.alters[0] |= any(self._alters(pods, i, now_ns) for i in mine)
+            self.counts.time_dependent[0] |= any(self._is_time_dependent(pods, i, now_ns) for i in pod_indices)
             fault = "AmbiguousSelector" if rules.ambiguous[h] else ""
             target = ScaleTarget(int(rules.spec[h]), int(self.counts.status[h]), matched, fault)
             readings = [
-                reading(m, metric, mine, pods, metrics, int(rules.periods_ns[2]))
-                for m, metric in zip(numbers, hpa.metrics, strict=True)
+                metric_reading(m, metric, pod_indices, pods, metrics, int(rules.periods_ns[2]))
+                for m, metric in zip(metric_indices, hpa.metrics, strict=True)
             ]
             decision = decide(hpa, target, readings, self._memory[h], self._config, now_ns)
             self._memory[h] = decision.memory
             self._decisions.append(decision)
-            self._tell(h, decision, rules, metrics, now_ns)
+            self._fill_verdict(h, decision, rules, metrics, now_ns)
 
-    def _alters(self, pods: Pods, i: int, now_ns: int) -> bool:
+    def _is_time_dependent(self, pods: HpaPods, i: int, now_ns: int) -> bool:
         """Return whether the passage of time alone will reclassify the pod."""
         ready_ns, start_ns = int(pods.ready_ns[pods.row[i]]), int(pods.started_ns[pods.row[i]])
         return now_ns < ready_ns < NEVER or now_ns - start_ns < self._config.readiness.cpu_initialization_ns
 
-    def settle(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
+    def record_write(self, autoscaler: int, spec: int, now_ns: int, *, written: bool) -> None:
         decision = self._decisions[autoscaler]
-        settled = settle(self._hpas[autoscaler], decision, spec, now_ns, written=written)
+        settled = record_write(self._hpas[autoscaler], decision, spec, now_ns, written=written)
         self._memory[autoscaler] = settled.memory
         self.verdict.desired[autoscaler] = settled.desired_replicas
         able = settled.conditions["AbleToScale"].reason
         self.verdict.reasons[ABLE, autoscaler] = REASONS[ABLE].index(able)
 
-    def kept(self) -> list[HpaMemory]:
+    def checkpoint(self) -> list[HpaMemory]:
         return list(self._memory)
 
-    def restore(self, kept: list[HpaMemory]) -> None:
-        self._memory = list(kept)
+    def restore(self, checkpoint: list[HpaMemory]) -> None:
+        self._memory = list(checkpoint)
 
     def repeat(self, at_ns: int) -> None:
         for h in np.flatnonzero(self.verdict.reasons[LIMITED] != 0).tolist():
             log = self._memory[h].recommendations or ()
-            again = Recommendation(int(self.verdict.proposed[h]), at_ns)
-            self._memory[h] = HpaMemory((*log, again), self._memory[h].up_events, self._memory[h].down_events)
+            repeated = Recommendation(int(self.verdict.proposed[h]), at_ns)
+            self._memory[h] = HpaMemory((*log, repeated), self._memory[h].up_events, self._memory[h].down_events)
 
-    def _tell(self, h: int, decision: HpaDecision, rules: Rules, metrics: Metrics, now_ns: int) -> None:
+    def _fill_verdict(self, h: int, decision: HpaDecision, rules: HpaRules, metrics: HpaMetrics, now_ns: int) -> None:
         verdict, spec = self.verdict, int(rules.spec[h])
         for m in range(metrics.first[h], metrics.first[h + 1]):
-            verdict.wanted[m], verdict.usage[m], verdict.utilization[m] = -1, 0, -1
+            verdict.proposal[m], verdict.usage[m], verdict.utilization[m] = -1, 0, -1
         for m, proposal in enumerate(decision.proposals, start=int(metrics.first[h])):
             if proposal is not None:
-                verdict.wanted[m], verdict.usage[m] = proposal.replicas, proposal.usage
+                verdict.proposal[m], verdict.usage[m] = proposal.replicas, proposal.usage
                 verdict.utilization[m] = -1 if proposal.utilization is None else proposal.utilization
         desired = decision.desired_replicas if decision.rescale else spec
-        wanted = [proposal.replicas for proposal in decision.proposals if proposal is not None]
+        proposals = [proposal.replicas for proposal in decision.proposals if proposal is not None]
         valid = "ScalingLimited" in decision.conditions
-        verdict.proposed[h] = max(wanted) if valid else spec
+        verdict.proposed[h] = max(proposals) if valid else spec
         verdict.desired[h] = desired
         for row, condition in enumerate(CONDITIONS):
             found = decision.conditions.get(condition)
@@ -328,13 +328,13 @@ class ScalarRules:
             verdict.reasons[ABLE, h] = REASONS[ABLE].index("SucceededRescale")
         log = self._memory[h].recommendations or ()
         horizon = int(rules.window_ns[:, h].max())
-        alike = all(past.replicas == verdict.proposed[h] or now_ns - past.at_ns > horizon for past in log)
-        by_rate = verdict.reasons[LIMITED, h] >= LIMIT_REASON + 3
-        verdict.steady[h] = desired == spec and not by_rate and (not valid or alike)
+        uniform = all(past.replicas == verdict.proposed[h] or now_ns - past.at_ns > horizon for past in log)
+        rate_limited = verdict.reasons[LIMITED, h] >= LIMIT_REASON + 3
+        verdict.steady[h] = desired == spec and not rate_limited and (not valid or uniform)
 
 
 def scaled_pod(
-    i: int, pods: Pods, metrics: Metrics, numbers: range, specs: Sequence[MetricSpec], now_ns: int
+    i: int, pods: HpaPods, metrics: HpaMetrics, metric_indices: range, specs: Sequence[MetricSpec], now_ns: int
 ) -> ScaledPod:
     """Convert pod `i` to the input of the scalar rule."""
     row = pods.row[i]
@@ -348,17 +348,17 @@ def scaled_pod(
         None if changed_ns == NEVER else changed_ns,
         None if start_ns == NEVER else start_ns,
         deleting=bool(not pods.alive[row] or pods.leaving[row] or phase == pods.failed),
-        containers=_containers(i, pods, metrics, numbers, specs),
+        containers=_containers(i, pods, metrics, metric_indices, specs),
     )
 
 
 def _containers(
-    i: int, pods: Pods, metrics: Metrics, numbers: range, specs: Sequence[MetricSpec]
+    i: int, pods: HpaPods, metrics: HpaMetrics, metric_indices: range, specs: Sequence[MetricSpec]
 ) -> tuple[ScaledContainer, ...]:
     """Return the containers that the metrics name, and an unnamed one with the rest of the pod's requests."""
     read = {
         (metric.container or "", metric.resource): _request(i, m, pods, metrics)
-        for m, metric in zip(numbers, specs, strict=True)
+        for m, metric in zip(metric_indices, specs, strict=True)
         if metrics.kind[m] == UTILIZATION and not metrics.failed[m]
     }
     named = {name: {resource: read.get((name, resource), 0) for _, resource in read} for name, _ in read if name}
@@ -370,32 +370,32 @@ def _containers(
     return tuple(ScaledContainer(name, requests) for name, requests in {**named, "": rest}.items())
 
 
-def reading(m: int, metric: MetricSpec, mine: Sequence[int], pods: Pods, metrics: Metrics, window_ns: int) -> Reading:
+def metric_reading(m: int, metric: MetricSpec, pod_indices: Sequence[int], pods: HpaPods, metrics: HpaMetrics, window_ns: int) -> Reading:
     """Convert the reading of metric `m` for the given pods to the input of the scalar rule."""
     if metrics.failed[m]:
         return MetricUnavailable("api_error", f"{metric.type} metric {metric.name!r} cannot be read")
     if metrics.kind[m] > AVERAGE:
         return (int(metrics.value[m]),)
     # The columns store a missing request as 0.
-    if metrics.kind[m] == UTILIZATION and not all(_request(i, m, pods, metrics) for i in mine):
+    if metrics.kind[m] == UTILIZATION and not all(_request(i, m, pods, metrics) for i in pod_indices):
         return MetricUnavailable("missing_request", f"a pod has no {metric.resource} request")
     column, resource = metrics.column[m], metrics.resource[m]
     used, taken_ns = (
         (pods.used[column] * metrics.factor[m], pods.taken_ns)
         if column >= 0
-        else (pods.own[resource], pods.own_taken_ns[resource])
+        else (pods.custom[resource], pods.custom_taken_ns[resource])
     )
-    return {str(i): MetricSample(int(used[i]), int(taken_ns[i]), window_ns) for i in mine if taken_ns[i] != NEVER}
+    return {str(i): MetricSample(int(used[i]), int(taken_ns[i]), window_ns) for i in pod_indices if taken_ns[i] != NEVER}
 
 
-def _request(i: int, m: int, pods: Pods, metrics: Metrics) -> int:
+def _request(i: int, m: int, pods: HpaPods, metrics: HpaMetrics) -> int:
     resource = metrics.resource[m]
     if metrics.column[m] >= 0:
         return int(pods.request[pods.row[i], resource] * metrics.factor[m])
-    return int(pods.own_request[resource, i])
+    return int(pods.custom_request[resource, i])
 
 
-def _side(hpa: HorizontalPodAutoscaler, side: int) -> ScalingRules:
+def _direction_rules(hpa: HorizontalPodAutoscaler, side: int) -> ScalingRules:
     if hpa.behavior is None:
         return ScalingRules()
     return hpa.behavior.scale_up if side == UP else hpa.behavior.scale_down

@@ -12,12 +12,12 @@ from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
 
-from k8slab.application.pod_autoscaling.horizontal_rules import ArrayRules
+from k8slab.application.pod_autoscaling.horizontal_rules import CompiledHpaEngine
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, MetricsPort, ScalePort
-from k8slab.kernels.pod_autoscaling.horizontal_columns import Metrics, Pods, Rules, Sources
+from k8slab.kernels.pod_autoscaling.horizontal_columns import HpaMetrics, HpaPods, HpaRules, UsageSources
 
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
@@ -32,20 +32,20 @@ class SampledMetrics(MetricsPort, Protocol):
     def outages(self) -> int:
         """A counter that changes when a node goes down or recovers. The journal does not record these events."""
 
-    def sources(self, owners: Ints, resources: Sequence[int]) -> Sources:
+    def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
         """Return the inputs from which `resources` computes usage, valid until the state changes.
 
         `owners` holds the workload of each autoscaler.
         """
 
 
-def pods_of(
-    state: ClusterStatePort, target: Ints, rows: Ints, owners: Codes32, read: tuple[Ints, Ints, Ints, Ints, Ints]
-) -> Pods:
+def hpa_pod_columns(
+    state: ClusterStatePort, target: Ints, rows: Ints, owners: Codes32, readings: tuple[Ints, Ints, Ints, Ints, Ints]
+) -> HpaPods:
     """Return the pod columns of a sync. `readings` is the result of `MetricReader.read`."""
-    return Pods(
+    return HpaPods(
         rows, owners, target, _PENDING, _RUNNING, _FAILED, state.pod_phase, state.pod_leaving, state.pod_alive,
-        state.pod_ready_ns, state.pod_unready_ns, state.pod_started, state.pod_request, *read,
+        state.pod_ready_ns, state.pod_unready_ns, state.pod_started, state.pod_request, *readings,
     )  # fmt: skip
 
 
@@ -61,8 +61,8 @@ class SampledSyncs:
         state: ClusterStatePort,
         scale: ScalePort,
         metrics: SampledMetrics,
-        engine: ArrayRules,
-        looked_at: Metrics,
+        engine: CompiledHpaEngine,
+        metric_columns: HpaMetrics,
         owners: Sequence[int],
         resources: Sequence[int],
     ) -> None:
@@ -70,37 +70,37 @@ class SampledSyncs:
         self._scale = scale
         self._metrics = metrics
         self._engine = engine
-        self._looked_at = looked_at
+        self._metric_columns = metric_columns
         self._owners = np.array(owners, dtype=np.int64)
         self._resources = resources
-        self._seen = 0
+        self._seen_version = 0
         self._outages = metrics.outages
-        self._room = self._room_for(0)
+        self._buffers = self._allocate(0)
 
-    def look(self, target: Ints) -> None:
+    def refresh(self, target: Ints) -> None:
         """Invalidate the counts of targets whose pods changed since the last call. `target` maps workloads to HPAs."""
         settled_ns = self._engine.counts.settled_ns
         if self._metrics.outages != self._outages:
             self._outages = self._metrics.outages
             settled_ns[:] = NEVER
-        rows = self._state.touched(self._seen)
-        self._seen = self._state.version
+        rows = self._state.touched(self._seen_version)
+        self._seen_version = self._state.version
         for owner in set(self._state.pod_owner[rows[rows >= 0]].tolist()):
             if 0 <= owner < len(target) and target[owner] >= 0:
                 settled_ns[target[owner]] = NEVER
-        self._rows, self._of = self._scale.members()
-        if len(self._rows) > len(self._room[0]):
-            self._room = self._room_for(2 * len(self._rows))
-        self._pods = pods_of(self._state, target, *self._room)
+        self._rows, self._pod_owners = self._scale.members()
+        if len(self._rows) > len(self._buffers[0]):
+            self._buffers = self._allocate(2 * len(self._rows))
+        self._pods = hpa_pod_columns(self._state, target, *self._buffers)
         self._sources = self._metrics.sources(self._owners, self._resources)
 
-    def decide(self, now_ns: int, rules: Rules) -> None:
+    def decide(self, now_ns: int, rules: HpaRules) -> None:
         """Run one sync. `refresh` must have been called since the state last changed."""
-        self._engine.decide_sampled(now_ns, self._rows, self._of, rules, self._looked_at, self._pods, self._sources)
+        self._engine.decide_sampled(now_ns, self._rows, self._pod_owners, rules, self._metric_columns, self._pods, self._sources)
 
-    def _room_for(self, pods: int) -> tuple[Ints, Codes32, tuple[Ints, Ints, Ints, Ints, Ints]]:
+    def _allocate(self, pods: int) -> tuple[Ints, Codes32, tuple[Ints, Ints, Ints, Ints, Ints]]:
         """Allocate scratch buffers for the rows, owners and usage of `pods` pods."""
         numbers = np.empty(pods, dtype=np.int64)
-        none = np.empty((0, pods), dtype=np.int64)
+        empty = np.empty((0, pods), dtype=np.int64)
         used = np.empty((len(self._resources), pods), dtype=np.int64)
-        return numbers, np.empty(pods, dtype=np.int32), (used, numbers.copy(), none, none, none)
+        return numbers, np.empty(pods, dtype=np.int32), (used, numbers.copy(), empty, empty, empty)

@@ -8,17 +8,17 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.pod_autoscaling.horizontal_quantities import Quantities, metric_label
+from k8slab.application.pod_autoscaling.horizontal_quantities import MetricReader, metric_label
 from k8slab.application.pod_autoscaling.horizontal_rules import (
     CONDITIONS,
     REASONS,
-    ArrayRules,
-    HorizontalRules,
-    ScalarRules,
+    CompiledHpaEngine,
+    HpaEngine,
+    ScalarHpaEngine,
     static_metrics,
     static_rules,
 )
-from k8slab.application.pod_autoscaling.horizontal_sampled import SampledMetrics, SampledSyncs, pods_of
+from k8slab.application.pod_autoscaling.horizontal_sampled import SampledMetrics, SampledSyncs, hpa_pod_columns
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -27,11 +27,11 @@ from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, HpaConfig
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
 from k8slab.errors import InputError, K8slabError
-from k8slab.kernels.pod_autoscaling.horizontal_columns import ABLE, ACTIVE, LIMITED, Pods, Verdict
+from k8slab.kernels.pod_autoscaling.horizontal_columns import ABLE, ACTIVE, LIMITED, HpaPods, HpaVerdict
 
 SYNC_PERIOD_NS: Final = 15 * SECOND_NS
 # Maximum number of syncs per lookahead. Each one stores a checkpoint for rollback.
-_SYNCS_AHEAD: Final = 64
+_MAX_LOOKAHEAD_SYNCS: Final = 64
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class ScaledWorkload:
 
 
 @dataclass(frozen=True)
-class Sync:
+class HpaSync:
     """The inputs and result of one sync, for recorders.
 
     `spec` and `ready` are int64[H]. The next sync overwrites `verdict`.
@@ -53,10 +53,10 @@ class Sync:
     time_ns: int
     spec: Ints
     ready: Ints
-    verdict: Verdict
+    verdict: HpaVerdict
 
 
-class _Kept(NamedTuple):
+class _Checkpoint(NamedTuple):
     """The controller's state before a lookahead sync at `at_ns`."""
 
     at_ns: int
@@ -96,11 +96,11 @@ class HorizontalScaler:
         period_ns: int = SYNC_PERIOD_NS,
         start_ns: int = 0,
         compiled: bool = True,
-        watch: Callable[[Sync], None] | None = None,
-        forget: Callable[[int], None] | None = None,
+        on_sync: Callable[[HpaSync], None] | None = None,
+        on_rollback: Callable[[int], None] | None = None,
         name: str = "horizontal-autoscaler",
     ) -> None:
-        names = [one.name for one in autoscalers]
+        names = [autoscaler.name for autoscaler in autoscalers]
         for other in names:
             if names.count(other) > 1:
                 raise InputError(f"two autoscalers are named {other!r}; expected unique names")
@@ -109,77 +109,77 @@ class HorizontalScaler:
         self._scale = scale
         self._metrics = metrics
         self._sink = sink
-        self._watch = watch
-        self._forget = forget
+        self._on_sync = on_sync
+        self._on_rollback = on_rollback
         self._ticks = Ticks(period_ns, start_ns)
         self.autoscalers = tuple(autoscalers)
-        hpas = [one.hpa for one in autoscalers]
+        hpas = [autoscaler.hpa for autoscaler in autoscalers]
         flags = config if config is not None else HpaConfig()
-        self._owners = [scale.owner(one.workload) for one in autoscalers]
+        self._owners = [scale.owner(autoscaler.workload) for autoscaler in autoscalers]
         self._owner_rows = np.array(self._owners, dtype=np.int64)
-        self._columns = Quantities(hpas, state.schema.names)
+        self._reader = MetricReader(hpas, state.schema.names)
         self._rules = static_rules(hpas, flags, metrics.window_ns)
-        self._looked_at = static_metrics(hpas, self._columns.places)
-        self._engine: HorizontalRules = (
-            ArrayRules(hpas, self._rules, period_ns) if compiled else ScalarRules(hpas, flags)
+        self._metric_columns = static_metrics(hpas, self._reader.locations)
+        self._engine: HpaEngine = (
+            CompiledHpaEngine(hpas, self._rules, period_ns) if compiled else ScalarHpaEngine(hpas, flags)
         )
         self._rules.ambiguous[:] = [self._owners.count(owner) > 1 for owner in self._owners]
         self._target = self._targets(max(self._owners, default=-1) + 1)
-        self._told = np.full((3, len(hpas)), -1, dtype=np.int8)
+        self._emitted_reasons = np.full((3, len(hpas)), -1, dtype=np.int8)
         self._sampled = (
             SampledSyncs(
-                state, scale, metrics, self._engine, self._looked_at, self._owners, self._columns.resources
+                state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
             )
-            if isinstance(metrics, SampledMetrics) and isinstance(self._engine, ArrayRules) and self._columns.plain
+            if isinstance(metrics, SampledMetrics) and isinstance(self._engine, CompiledHpaEngine) and self._reader.resources_only
             else None
         )  # fmt: skip
         # While syncs are skipped: the state version for which the inputs are constant, and until when.
-        self._quiet: tuple[int, int] | None = None
+        self._idle: tuple[int, int] | None = None
         # The last time at which next_ns was called while syncs were skipped.
-        self._asked_ns = start_ns
+        self._polled_ns = start_ns
         self._last_ns = start_ns
-        self._kept: list[_Kept] = []
+        self._checkpoints: list[_Checkpoint] = []
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> HpaVerdict:
         """The result of the last sync."""
         return self._engine.verdict
 
     def conditions(self, name: str) -> Mapping[str, Condition]:
         """Return an autoscaler's status conditions after the last sync, by type."""
-        h = [one.name for one in self.autoscalers].index(name)
+        h = [autoscaler.name for autoscaler in self.autoscalers].index(name)
         codes = self._engine.verdict.reasons[:, h]
-        found = {kind: REASONS[row][codes[row]] for row, kind in enumerate(CONDITIONS)}
+        reasons = {kind: REASONS[row][codes[row]] for row, kind in enumerate(CONDITIONS)}
         status = {
-            "AbleToScale": found["AbleToScale"] != "FailedUpdateScale",
-            "ScalingActive": found["ScalingActive"] == "ValidMetricFound",
-            "ScalingLimited": found["ScalingLimited"] != "DesiredWithinRange",
+            "AbleToScale": reasons["AbleToScale"] != "FailedUpdateScale",
+            "ScalingActive": reasons["ScalingActive"] == "ValidMetricFound",
+            "ScalingLimited": reasons["ScalingLimited"] != "DesiredWithinRange",
         }
-        return {kind: Condition(str(status[kind]), reason) for kind, reason in found.items() if reason}
+        return {kind: Condition(str(status[kind]), reason) for kind, reason in reasons.items() if reason}
 
     # -- controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._quiet is None:
+        if self._idle is None:
             return self._ticks.next_ns
-        version, until_ns = self._quiet
+        version, until_ns = self._idle
         if self._state.version != version:
-            if self._concerned(version):
+            if self._targets_changed(version):
                 # The skipped syncs, including one in this time step before the change, had the same inputs.
-                self._pass_over(self._tick_from(max(now_ns, self._asked_ns + 1)))
+                self._skip_to(self._tick_from(max(now_ns, self._polled_ns + 1)))
                 return self._ticks.next_ns
-            self._quiet = self._state.version, until_ns
-        self._asked_ns = now_ns
+            self._idle = self._state.version, until_ns
+        self._polled_ns = now_ns
         return None if until_ns == NEVER else self._tick_from(until_ns)
 
     def run_once(self, now_ns: int) -> None:
-        if self._quiet is not None:
-            self._pass_over(self._tick_from(now_ns - self._ticks.period_ns + 1))
-        self._look_at_targets()
-        moved, changed = self._decide(now_ns)
-        if np.count_nonzero(moved):
-            self._write(np.flatnonzero(moved).tolist(), now_ns)
-        self._tell(changed, now_ns)
+        if self._idle is not None:
+            self._skip_to(self._tick_from(now_ns - self._ticks.period_ns + 1))
+        self._refresh_targets()
+        rescaled, changed = self._decide(now_ns)
+        if np.count_nonzero(rescaled):
+            self._write(np.flatnonzero(rescaled).tolist(), now_ns)
+        self._emit(changed, now_ns)
         self._end_sync(now_ns)
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
@@ -188,73 +188,73 @@ class HorizontalScaler:
         Return the time of the first sync that may have one, or `before_ns`. While the targets' pods do not change,
         these syncs affect no other controller.
         """
-        self._kept.clear()
+        self._checkpoints.clear()
         at_ns = self.next_ns(now_ns)
         while at_ns is not None and at_ns < before_ns:
-            if self._quiet is not None:
+            if self._idle is not None:
                 return at_ns
-            if not self._kept:
-                self._look_at_targets()
-            kept = _Kept(at_ns, self._last_ns, self._engine.kept())
+            if not self._checkpoints:
+                self._refresh_targets()
+            checkpoint = _Checkpoint(at_ns, self._last_ns, self._engine.checkpoint())
             _, changed = self._decide(at_ns)
             if np.count_nonzero(changed):
-                self._engine.restore(kept.memory)
+                self._engine.restore(checkpoint.memory)
                 return at_ns
-            self._kept.append(kept)
+            self._checkpoints.append(checkpoint)
             self._end_sync(at_ns)
             at_ns = self.next_ns(at_ns)
-            if len(self._kept) == _SYNCS_AHEAD and at_ns is not None:
+            if len(self._checkpoints) == _MAX_LOOKAHEAD_SYNCS and at_ns is not None:
                 return min(at_ns, before_ns)
         return before_ns
 
-    def go_back(self, to_ns: int) -> None:
+    def roll_back(self, to_ns: int) -> None:
         """Roll back the lookahead syncs at or after `to_ns`."""
-        kept = next((one for one in self._kept if one.at_ns >= to_ns), None)
-        self._kept.clear()
-        if kept is None:
+        checkpoint = next((candidate for candidate in self._checkpoints if candidate.at_ns >= to_ns), None)
+        self._checkpoints.clear()
+        if checkpoint is None:
             return
-        self._ticks.next_ns, self._last_ns, self._quiet = kept.at_ns, kept.last_ns, None
-        self._engine.restore(kept.memory)
-        if self._forget is not None:
-            self._forget(kept.at_ns)
+        self._ticks.next_ns, self._last_ns, self._idle = checkpoint.at_ns, checkpoint.last_ns, None
+        self._engine.restore(checkpoint.memory)
+        if self._on_rollback is not None:
+            self._on_rollback(checkpoint.at_ns)
 
-    def _pass_over(self, next_ns: int) -> None:
+    def _skip_to(self, next_ns: int) -> None:
         """Skip to the sync at `next_ns`, treating the earlier syncs as repeats of the last one."""
         self._ticks.next_ns = next_ns
         if next_ns - self._ticks.period_ns > self._last_ns:
             self._engine.repeat(next_ns - self._ticks.period_ns)
-        self._quiet = None
+        self._idle = None
 
     def _decide(self, now_ns: int) -> tuple[np.ndarray, np.ndarray]:
         """Run a sync. Return two bool[H] masks: the autoscalers that rescale, and those with an event to emit."""
         if self._sampled is not None:
             self._sampled.decide(now_ns, self._rules)
         else:
-            self._engine.decide(now_ns, self._rules, self._looked_at, self._read(now_ns))
+            self._engine.decide(now_ns, self._rules, self._metric_columns, self._read(now_ns))
         verdict = self._engine.verdict
-        moved = verdict.desired != self._rules.spec
-        if verdict.reasons[ACTIVE:].tobytes() == self._told[ACTIVE:].tobytes():
-            return moved, moved
-        return moved, moved | (verdict.reasons[ACTIVE:] != self._told[ACTIVE:]).any(axis=0)
+        rescaled = verdict.desired != self._rules.spec
+        if verdict.reasons[ACTIVE:].tobytes() == self._emitted_reasons[ACTIVE:].tobytes():
+            return rescaled, rescaled
+        return rescaled, rescaled | (verdict.reasons[ACTIVE:] != self._emitted_reasons[ACTIVE:]).any(axis=0)
 
     def _end_sync(self, now_ns: int) -> None:
         verdict = self._engine.verdict
         self._ticks.take(now_ns)
         self._last_ns = now_ns
-        if self._watch is not None:
-            self._watch(Sync(now_ns, self._rules.spec, self._engine.counts.ready, verdict))
-        self._quiet = None
-        if not self._engine.counts.alters[0] and np.count_nonzero(verdict.steady) == len(verdict.steady):
+        if self._on_sync is not None:
+            self._on_sync(HpaSync(now_ns, self._rules.spec, self._engine.counts.ready, verdict))
+        self._idle = None
+        if not self._engine.counts.time_dependent[0] and np.count_nonzero(verdict.steady) == len(verdict.steady):
             until_ns = self._metrics.steady_until_ns(now_ns)
             if until_ns > self._ticks.next_ns:
-                self._quiet, self._asked_ns = (self._state.version, until_ns), now_ns
+                self._idle, self._polled_ns = (self._state.version, until_ns), now_ns
 
-    def _concerned(self, since: int) -> bool:
+    def _targets_changed(self, since: int) -> bool:
         """Return whether a pod of any target changed after state version `since`."""
         rows = self._state.touched(since)
         owners = self._state.pod_owner[rows[rows >= 0]]
-        mine = owners[(owners >= 0) & (owners < len(self._target))]
-        return bool((self._target[mine] >= 0).any())
+        known = owners[(owners >= 0) & (owners < len(self._target))]
+        return bool((self._target[known] >= 0).any())
 
     def _tick_from(self, at_ns: int) -> int:
         """Return the time of the first sync at or after `at_ns`."""
@@ -264,20 +264,20 @@ class HorizontalScaler:
 
     # -- inputs --------------------------------------------------------------------------
 
-    def _look_at_targets(self) -> None:
+    def _refresh_targets(self) -> None:
         """Read the inputs that do not depend on time."""
         replicas = self._scale.all_replicas()
         self._rules.spec[:] = replicas[self._owner_rows]
         if len(replicas) > len(self._target):
             self._target = self._targets(len(replicas))
         if self._sampled is not None:
-            self._sampled.look(self._target)
+            self._sampled.refresh(self._target)
 
-    def _read(self, now_ns: int) -> Pods:
+    def _read(self, now_ns: int) -> HpaPods:
         """Return the pod columns for this sync."""
         rows, owners = self._scale.members()
-        read = self._columns.read(self._looked_at, self._metrics, rows, owners, self._owners, now_ns)
-        return pods_of(self._state, self._target, rows, owners, read)
+        readings = self._reader.read(self._metric_columns, self._metrics, rows, owners, self._owners, now_ns)
+        return hpa_pod_columns(self._state, self._target, rows, owners, readings)
 
     def _targets(self, count: int) -> Ints:
         """Return int64[owners], the autoscaler of each workload. If two share a target, the last one is used.
@@ -296,22 +296,22 @@ class HorizontalScaler:
             try:
                 self._scale.scale(self._owners[h], int(self._engine.verdict.desired[h]))
             except K8slabError:
-                self._engine.settle(h, spec, now_ns, written=False)
+                self._engine.record_write(h, spec, now_ns, written=False)
             else:
-                self._engine.settle(h, spec, now_ns, written=True)
+                self._engine.record_write(h, spec, now_ns, written=True)
 
-    def _tell(self, changed: np.ndarray, now_ns: int) -> None:
+    def _emit(self, changed: np.ndarray, now_ns: int) -> None:
         """Emit a row for each autoscaler that rescaled or whose ScalingActive or ScalingLimited reason changed."""
         verdict = self._engine.verdict
         reasons = verdict.reasons
-        self._told[:] = reasons
-        first = self._looked_at.first
+        self._emitted_reasons[:] = reasons
+        first = self._metric_columns.first
         for h in changed.nonzero()[0].tolist():
-            mine = slice(first[h], first[h + 1])
-            wins = int(first[h] + np.argmax(verdict.wanted[mine])) if first[h] < first[h + 1] else -1
+            span = slice(first[h], first[h + 1])
+            winner = int(first[h] + np.argmax(verdict.proposal[span])) if first[h] < first[h + 1] else -1
             valid = reasons[LIMITED, h] != 0
-            utilization = int(verdict.utilization[wins]) if valid else -1
-            metric = self.autoscalers[h].hpa.metrics[wins - int(first[h])] if valid else None
+            utilization = int(verdict.utilization[winner]) if valid else -1
+            metric = self.autoscalers[h].hpa.metrics[winner - int(first[h])] if valid else None
             self._sink.emit(
                 "scaling", time_ns=now_ns, autoscaler=self.autoscalers[h].name, workload=self.autoscalers[h].workload,
                 replicas=int(self._rules.spec[h]), desired=int(verdict.desired[h]), proposed=int(verdict.proposed[h]),

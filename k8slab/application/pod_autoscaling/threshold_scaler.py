@@ -60,7 +60,7 @@ class ThresholdScaler:
         *,
         period_ns: int = PERIOD_NS,
         start_ns: int = 0,
-        watch: Callable[[ThresholdSync], None] | None = None,
+        on_sync: Callable[[ThresholdSync], None] | None = None,
         name: str = "threshold-autoscaler",
     ) -> None:
         self.name = name
@@ -69,7 +69,7 @@ class ThresholdScaler:
         self._scale = scale
         self._metrics = metrics
         self._sink = sink
-        self._watch = watch
+        self._on_sync = on_sync
         self._ticks = Ticks(period_ns, start_ns)
         self._owners = [scale.owner(config.deployment_name) for config in configs]
         self._last_ns: list[int | None] = [None] * len(self._owners)
@@ -81,13 +81,13 @@ class ThresholdScaler:
     def run_once(self, now_ns: int) -> None:
         self._ticks.take(now_ns)
         spec = np.array([self._scale.replicas(owner) for owner in self._owners], dtype=np.int64)
-        ready, use = self._use(now_ns)
-        if self._watch is not None:
-            self._watch(ThresholdSync(now_ns, spec, ready, use[0], use[1]))
+        ready, utilization = self._utilization(now_ns)
+        if self._on_sync is not None:
+            self._on_sync(ThresholdSync(now_ns, spec, ready, utilization[0], utilization[1]))
         # Evaluate the rule only where it might scale. All comparisons with NaN are false.
-        wants = (use > self._targets).any(axis=0) | (use < self._targets / 2).all(axis=0)
-        for h in np.flatnonzero(wants).tolist():
-            self._step(h, float(use[0, h]), float(use[1, h]), int(spec[h]), now_ns)
+        may_scale = (utilization > self._targets).any(axis=0) | (utilization < self._targets / 2).all(axis=0)
+        for h in np.flatnonzero(may_scale).tolist():
+            self._step(h, float(utilization[0, h]), float(utilization[1, h]), int(spec[h]), now_ns)
 
     def _step(self, h: int, cpu: float, memory: float, replicas: int, now_ns: int) -> None:
         config = self.configs[h]
@@ -105,27 +105,27 @@ class ThresholdScaler:
             limited="DesiredWithinRange",
         )  # fmt: skip
 
-    def _use(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
+    def _utilization(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
         """Return the ready pods, int64[H], and the running pods' CPU and memory utilization in percent, float64[2, H].
         """
         state, count = self._state, len(self._owners)
         rows, owners = self._scale.members()
-        of = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)
-        of[self._owners] = np.arange(count)
+        scaler = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)
+        scaler[self._owners] = np.arange(count)
         # Exclude the pods of workloads that are not autoscaled.
-        mine = of[owners] >= 0
-        rows, of = rows[mine], of[owners][mine]
-        there = state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_phase[rows] == _RUNNING)
-        ready = np.bincount(of[there & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
-        use = np.full((2, count), np.nan)
+        targeted = scaler[owners] >= 0
+        rows, scaler = rows[targeted], scaler[owners][targeted]
+        running = state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_phase[rows] == _RUNNING)
+        ready = np.bincount(scaler[running & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
+        utilization = np.full((2, count), np.nan)
         resources = [state.schema.index(CPU), state.schema.index(MEMORY)]
         try:
             used, taken_ns = self._metrics.resources(rows, resources, now_ns)
         except MetricUnavailable:
-            return ready, use
-        counted = there & (taken_ns != NEVER)
+            return ready, utilization
+        counted = running & (taken_ns != NEVER)
         for side, r in enumerate(resources):
-            amount = np.bincount(of[counted], weights=used[side, counted], minlength=count)
-            asked = np.bincount(of[counted], weights=state.pod_request[rows[counted], r], minlength=count)
-            np.divide(100 * amount, asked, out=use[side], where=asked > 0)
-        return ready, np.round(use, 9)
+            amount = np.bincount(scaler[counted], weights=used[side, counted], minlength=count)
+            requested = np.bincount(scaler[counted], weights=state.pod_request[rows[counted], r], minlength=count)
+            np.divide(100 * amount, requested, out=utilization[side], where=requested > 0)
+        return ready, np.round(utilization, 9)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 CPU_WEIGHT: Final = 0.1
 MEMORY_INTERVAL_NS: Final = 24 * 3600 * 10**9
-_SHARES: Final = np.array([TARGET, LOWER, UPPER])
+_QUANTILES: Final = np.array([TARGET, LOWER, UPPER])
 
 
 @dataclass(frozen=True, eq=False)
@@ -77,9 +77,9 @@ class _Histograms:
         """Return float64[W, 3]: the target, lower and upper percentiles."""
         from k8slab.kernels.pod_autoscaling.vertical import percentiles
 
-        buckets, out = self._buckets, np.empty((len(self._total), len(_SHARES)))
+        buckets, out = self._buckets, np.empty((len(self._total), len(_QUANTILES)))
         percentiles(
-            _SHARES, buckets.epsilon, buckets.first_bucket_size, buckets.ratio, self._weights, self._total, out
+            _QUANTILES, buckets.epsilon, buckets.first_bucket_size, buckets.ratio, self._weights, self._total, out
         )
         return out
 
@@ -102,12 +102,12 @@ class VerticalRecommender:
 
     def grow(self, pods: int) -> None:
         """Extend the per-pod arrays to `pods` rows."""
-        more = pods - len(self._peak)
-        if more > 0:
-            never, none = np.full(more, NEVER), np.zeros(more)
+        missing = pods - len(self._peak)
+        if missing > 0:
+            never, zeros = np.full(missing, NEVER), np.zeros(missing)
             self._window_end_ns = np.concatenate([self._window_end_ns, never])
             self._seen_ns = np.concatenate([self._seen_ns, never])
-            self._peak, self._oom_peak = np.concatenate([self._peak, none]), np.concatenate([self._oom_peak, none])
+            self._peak, self._oom_peak = np.concatenate([self._peak, zeros]), np.concatenate([self._oom_peak, zeros])
 
     def add_cpu(self, workload: Ints, cores: Floats, at_ns: Ints) -> None:
         """Add CPU samples, one per pod and minute. All arrays have shape [S] and are in time order."""
@@ -155,27 +155,27 @@ class VerticalRecommender:
 
     def recommend(self) -> Recommendations:
         """Return the recommendation for each workload's single container."""
-        trust = self.confidence()
+        confidence_days = self.confidence()
         cpu, memory = self._cpu.percentiles() * 1000.0, self._memory.percentiles()
         parts = [
-            _estimated(_cut(values[:, k]), trust, multiplier, exponent, least)
-            for values, least in ((cpu, POD_MIN_CPU_MILLI), (memory, POD_MIN_MEMORY_BYTES))
+            _estimate(_to_amounts(values[:, k]), confidence_days, multiplier, exponent, minimum)
+            for values, minimum in ((cpu, POD_MIN_CPU_MILLI), (memory, POD_MIN_MEMORY_BYTES))
             for k, multiplier, exponent in ((0, 0.0, 1.0), (1, 0.001, -2.0), (2, 1.0, 1.0))
         ]
         return Recommendations(*parts)
 
 
-def _estimated(amount: Ints, trust: Floats, multiplier: float, exponent: float, least: int) -> Ints:
+def _estimate(amount: Ints, confidence_days: Floats, multiplier: float, exponent: float, minimum: int) -> Ints:
     """Apply the safety margin, confidence factor and minimum, truncating at each step as upstream does."""
-    amount = amount + _cut(amount * SAFETY_MARGIN)
+    amount = amount + _to_amounts(amount * SAFETY_MARGIN)
     if multiplier:
-        doubt = np.full(len(trust), np.inf)
-        np.divide(multiplier, trust, out=doubt, where=trust > 0)
-        factor = np.array([_power(1.0 + one, exponent) for one in doubt.tolist()])
+        uncertainty = np.full(len(confidence_days), np.inf)
+        np.divide(multiplier, confidence_days, out=uncertainty, where=confidence_days > 0)
+        factor = np.array([_power(1.0 + value, exponent) for value in uncertainty.tolist()])
         scaled = np.zeros(len(amount))
         np.multiply(amount, factor, out=scaled, where=amount > 0)
-        amount = _cut(scaled)
-    return np.asarray(np.maximum(amount, least), dtype=np.int64)
+        amount = _to_amounts(scaled)
+    return np.asarray(np.maximum(amount, minimum), dtype=np.int64)
 
 
 def _power(base: float, exponent: float) -> float:
@@ -184,7 +184,7 @@ def _power(base: float, exponent: float) -> float:
     return float(base**exponent)
 
 
-def _cut(values: npt.NDArray[np.floating]) -> Ints:
+def _to_amounts(values: npt.NDArray[np.floating]) -> Ints:
     """Truncate floats to integer amounts between 0 and 10^14."""
     # fmax maps NaN to 0. nan_to_num with clip is five times slower, and this runs six times per sync.
     return np.asarray(np.fmin(np.fmax(values, 0.0), float(MAX_AMOUNT)), dtype=np.int64)

@@ -15,12 +15,12 @@ if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
 
 # The key that marks a log entry as a replicated command.
-INTENT: Final = "intent"
+COMMAND_KEY: Final = "intent"
 # The key that marks a snapshot, which replaces all earlier commands.
-_IMAGE: Final = "image"
+_SNAPSHOT_KEY: Final = "image"
 
 
-class Intents:
+class CommandLog:
     """Replicates state mutations as commands in the Raft log. Implements `IntentPort`.
 
     Only the leader proposes commands, and only after it has applied its whole log, including an entry of its own
@@ -32,20 +32,20 @@ class Intents:
 
     def __init__(self, clock: TimePort) -> None:
         self._clock = clock
-        self._verbs: dict[str, Callable[..., Any]] = {}
+        self._handlers: dict[str, Callable[..., Any]] = {}
         self._parts: dict[str, tuple[Callable[[], Any], Callable[[Any], object]]] = {}
         self._committed: deque[dict[str, Any]] = deque()
         self._outcomes: dict[tuple[str, int], tuple[Any, Exception | None]] = {}
         self._serials = itertools.count(1)
         self._at_ns: int | None = None
         self._depth = 0
-        self._office = 0
+        self._leader_term = 0
 
     def connect(
         self,
         consensus: ConsensusManager,
         lock: AbstractContextManager[Any],
-        take_over: Callable[[], None],
+        on_elected: Callable[[], None],
         wait_s: float,
     ) -> None:
         """Attach the command log to a consensus member.
@@ -54,7 +54,7 @@ class Intents:
         on_elected : called before this member's first command in each term that it leads
         wait_s     : how long to wait for a commit; 0 if the sender delivers messages synchronously
         """
-        self._consensus, self._lock, self._take_over, self._wait_s = consensus, lock, take_over, wait_s
+        self._consensus, self._lock, self._on_elected, self._wait_s = consensus, lock, on_elected, wait_s
 
     def now(self) -> int:
         """Return the timestamp of the command being applied, or else the current time."""
@@ -62,7 +62,7 @@ class Intents:
 
     def register(self, verb: str, act: Callable[..., Any]) -> None:
         """Register the function that applies commands of this name."""
-        self._verbs[verb] = act
+        self._handlers[verb] = act
 
     def keep(self, part: str, take: Callable[[], Any], put: Callable[[Any], object]) -> None:
         """Register a part of the state for snapshots, with functions that copy and restore it.
@@ -78,25 +78,25 @@ class Intents:
         # Check under the lock, so that a command being applied is known to belong to this thread.
         with self._lock:
             if self._at_ns is not None:
-                return self._verbs[verb](*arguments, **named)
+                return self._handlers[verb](*arguments, **named)
         with self.acting():
             if self._at_ns is not None:  # Nested in a command that is being applied.
-                return self._verbs[verb](*arguments, **named)
-            asked = (self._consensus.member_id, next(self._serials))
-            intent = {
-                INTENT: verb, "arguments": arguments, "named": named, "at_ns": self._clock.now(), "by": asked,
+                return self._handlers[verb](*arguments, **named)
+            request_id = (self._consensus.member_id, next(self._serials))
+            command = {
+                COMMAND_KEY: verb, "arguments": arguments, "named": named, "at_ns": self._clock.now(), "by": request_id,
             }  # fmt: skip
             # An earlier member with this ID may have used the same serial numbers. Its commands are all applied.
             self._outcomes.clear()
-            self._consensus.propose_and_wait(intent, self._office, self._wait_s)
+            self._consensus.propose_and_wait(command, self._leader_term, self._wait_s)
             self.catch_up()
-            if asked not in self._outcomes:
-                self._office = 0
+            if request_id not in self._outcomes:
+                self._leader_term = 0
                 raise NotCommitted(
-                    f"member {asked[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a majority. "
+                    f"member {request_id[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a majority. "
                     "The command may still take effect, so check the state before retrying"
                 )
-            outcome, error = self._outcomes.pop(asked)
+            outcome, error = self._outcomes.pop(request_id)
             if error is not None:
                 raise error
             return outcome
@@ -107,29 +107,29 @@ class Intents:
         with self._lock:
             self.catch_up()
             if self._depth == 0:
-                self._take_office()
+                self._require_leadership()
             self._depth += 1
             try:
                 yield
             finally:
                 self._depth -= 1
 
-    def _take_office(self) -> None:
+    def _require_leadership(self) -> None:
         consensus = self._consensus
         term = consensus.settled_term(self._wait_s)
         self.catch_up()
         if not term:
-            self._office = 0
+            self._leader_term = 0
             leader = consensus.leader
-            who = f"the leader is {leader!r}" if leader and leader != consensus.member_id else "no leader is known"
-            raise NotLeader(f"member {consensus.member_id!r} cannot accept writes: it is not the active leader; {who}")
-        if term != self._office:
-            self._office = term
+            hint = f"the leader is {leader!r}" if leader and leader != consensus.member_id else "no leader is known"
+            raise NotLeader(f"member {consensus.member_id!r} cannot accept writes: it is not the active leader; {hint}")
+        if term != self._leader_term:
+            self._leader_term = term
             self._depth += 1
             try:
-                self._take_over()
+                self._on_elected()
             except BaseException:
-                self._office = 0
+                self._leader_term = 0
                 raise
             finally:
                 self._depth -= 1
@@ -140,10 +140,10 @@ class Intents:
         """Queue a committed entry for the next `catch_up`."""
         self._committed.append(entry)
 
-    def restored(self, image: dict[str, Any]) -> None:
+    def restored(self, snapshot: dict[str, Any]) -> None:
         """Queue a snapshot, which supersedes all earlier entries, whether applied or not."""
         self._committed.clear()
-        self._committed.append({_IMAGE: image})
+        self._committed.append({_SNAPSHOT_KEY: snapshot})
 
     def catch_up(self) -> None:
         """Apply all committed entries in order, then compact the log if a snapshot is due."""
@@ -152,35 +152,35 @@ class Intents:
                 return
             while self._committed:
                 entry = self._committed.popleft()
-                if INTENT in entry:
-                    self._carry_out(entry)
-                elif _IMAGE in entry:
-                    self._put(entry[_IMAGE])
-            self._consensus.compact(self._image)
+                if COMMAND_KEY in entry:
+                    self._apply_command(entry)
+                elif _SNAPSHOT_KEY in entry:
+                    self._restore_snapshot(entry[_SNAPSHOT_KEY])
+            self._consensus.compact(self._take_snapshot)
 
-    def _image(self) -> dict[str, Any] | None:
+    def _take_snapshot(self) -> dict[str, Any] | None:
         """Return a snapshot of all registered parts, or None if committed entries are still queued."""
         if self._committed:
             return None
         return {"at_ns": self._clock.now(), "parts": {part: take() for part, (take, _) in self._parts.items()}}
 
-    def _put(self, image: dict[str, Any]) -> None:
-        self._at_ns = image["at_ns"]
+    def _restore_snapshot(self, snapshot: dict[str, Any]) -> None:
+        self._at_ns = snapshot["at_ns"]
         try:
-            for part, copy in image["parts"].items():
+            for part, copy in snapshot["parts"].items():
                 self._parts[part][1](copy)
         finally:
             self._at_ns = None
 
-    def _carry_out(self, intent: dict[str, Any]) -> None:
-        self._at_ns = intent["at_ns"]
+    def _apply_command(self, command: dict[str, Any]) -> None:
+        self._at_ns = command["at_ns"]
         outcome, error = None, None
         try:
-            outcome = self._verbs[intent[INTENT]](*intent["arguments"], **intent["named"])
-        except Exception as refused:
+            outcome = self._handlers[command[COMMAND_KEY]](*command["arguments"], **command["named"])
+        except Exception as failure:
             # A command that raises changes nothing on any member. The proposer receives the exception.
-            error = refused
+            error = failure
         finally:
             self._at_ns = None
-        if intent["by"][0] == self._consensus.member_id:
-            self._outcomes[tuple(intent["by"])] = outcome, error
+        if command["by"][0] == self._consensus.member_id:
+            self._outcomes[tuple(command["by"])] = outcome, error

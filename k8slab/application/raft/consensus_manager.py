@@ -13,9 +13,9 @@ from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
 from k8slab.domain.ports import TimePort
 from k8slab.domain.raft import (
+    ConnectionPort,
     Entry,
     Envelope,
-    LinePort,
     LogStorePort,
     MemoryLogStore,
     Message,
@@ -26,7 +26,7 @@ from k8slab.domain.raft import (
     TransportPort,
 )
 from k8slab.domain.raft.errors import MemberStopped
-from k8slab.domain.raft.messages import NOBODY
+from k8slab.domain.raft.messages import NO_MEMBER
 from k8slab.errors import InputError
 from k8slab.validation import check_integer
 
@@ -57,11 +57,11 @@ class _Outbox:
     def send(self, envelope: Envelope) -> None:
         self._waiting.append(envelope)
 
-    def take(self) -> list[Envelope]:
-        taken, self._waiting = self._waiting, []
-        return taken
+    def drain(self) -> list[Envelope]:
+        drained, self._waiting = self._waiting, []
+        return drained
 
-    def post(self, envelopes: list[Envelope]) -> None:
+    def deliver(self, envelopes: list[Envelope]) -> None:
         """Send every envelope even if some fail, so that one unreachable member cannot block a quorum."""
         for envelope in envelopes:
             target = envelope.message.target
@@ -79,7 +79,7 @@ class _Outbox:
                 self._out_of_reach.discard(target)
 
 
-class _Machine:
+class _CallbackStateMachine:
     """A state machine that forwards committed entries and snapshots to callbacks."""
 
     def __init__(
@@ -164,7 +164,7 @@ class ConsensusManager:
         self._snapshot_every = snapshot_every
         self._alone_with_log = apply is None
         # Disable the no-op entry, so that the log contains only the caller's entries.
-        plain = RaftConfig(election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed)
+        default_config = RaftConfig(election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed)
         self._outbox = _Outbox(transport, send)
         self._node = RaftNode(
             node_id,
@@ -173,11 +173,11 @@ class ConsensusManager:
             cluster=cluster,
             store=store if store is not None else MemoryLogStore(),
             transport=self._outbox,
-            machine=_Machine(apply, restore),
-            config=config if config is not None else plain,
+            machine=_CallbackStateMachine(apply, restore),
+            config=config if config is not None else default_config,
         )
         self._raft = self._node.raft
-        self._line: LinePort | None = None
+        self._line: ConnectionPort | None = None
         self._clock = clock if clock is not None else UtcTime()
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
@@ -277,7 +277,7 @@ class ConsensusManager:
             leads = raft.role == "leader" and raft.term == term
             return raft.log.last_index if leads and self._node.propose(deepcopy(entry)) else 0
 
-        index = self._do(propose)
+        index = self._run_locked(propose)
         if not index:
             return False
         with self._changed:
@@ -298,11 +298,11 @@ class ConsensusManager:
             True if the entry is in the leader's log, and False if this member is not the leader. The entry is committed
             when `commit_index` reaches it: at once in a single-member cluster, and otherwise once a majority has it.
         """
-        return self._do(lambda: self._node.propose(deepcopy(entry)))
+        return self._run_locked(lambda: self._node.propose(deepcopy(entry)))
 
     def send_heartbeats(self) -> None:
         """Send heartbeats if leader. Followers that respond receive any missing entries."""
-        self._do(self._node.heartbeat)
+        self._run_locked(self._node.heartbeat)
 
     def compact(self, take: Callable[[], Any]) -> bool:
         """Take a snapshot and compact the log, if a snapshot is due.
@@ -318,26 +318,26 @@ class ConsensusManager:
         bool
             Whether a snapshot was taken. Always False inside `apply`, where an entry is only partly applied.
         """
-        return self._do(lambda: self._compact(take))
+        return self._run_locked(lambda: self._compact(take))
 
     def _compact(self, take: Callable[[], Any]) -> bool:
         log = self._raft.log
-        kept = log.snapshot.index if log.snapshot is not None else 0
-        if log.applied - kept < self._snapshot_every or self._node.stopped or self._node.working:
+        snapshot_index = log.snapshot.index if log.snapshot is not None else 0
+        if log.applied - snapshot_index < self._snapshot_every or self._node.stopped or self._node.working:
             return False
-        made = take()
-        if made is None:
+        data = take()
+        if data is None:
             return False
-        self._node.compact(made, keep=self._snapshot_every // 2)
+        self._node.compact(data, keep=self._snapshot_every // 2)
         return True
 
     def conduct_election(self) -> None:
         """Start an election. A sole member wins at once; others need a majority of votes."""
-        self._do(self._node.campaign)
+        self._run_locked(self._node.campaign)
 
     def tick(self) -> None:
         """Advance the protocol clock by one tick, which represents half a second."""
-        self._do(self._node.tick)
+        self._run_locked(self._node.tick)
 
     def pass_time(self) -> None:
         """Call `tick` once if half a second has elapsed on the clock. Missed ticks are skipped."""
@@ -360,7 +360,7 @@ class ConsensusManager:
             If the message has the wrong cluster or recipient, or comes from a non-member.
         """
         envelope = message if isinstance(message, Envelope) else Envelope(self._node.cluster, message)
-        self._do(lambda: self._step(envelope))
+        self._run_locked(lambda: self._step(envelope))
 
     def join(self, network: NetworkPort) -> None:
         """Send and receive messages through a network until `stop` is called.
@@ -385,7 +385,7 @@ class ConsensusManager:
         with self._lock:
             if self._raft.peers:
                 # Step down, because a stopped member would never learn of a newer leader.
-                self._raft.become_follower(self._raft.term, NOBODY)
+                self._raft.become_follower(self._raft.term, NO_MEMBER)
         if self._line is not None:
             self._line.leave()
 
@@ -395,25 +395,25 @@ class ConsensusManager:
         if message.kind in ("append", "heartbeat") and message.source == self._raft.leader:
             self._heartbeat_ns = self._clock.now()
 
-    def _do(self, event: Callable[[], Result]) -> Result:
+    def _run_locked(self, event: Callable[[], Result]) -> Result:
         """Run `event` under the lock, then send the resulting messages outside it."""
         with self._lock:
             if self._node.working:
                 return event()  # Reentrant call from `apply`: the outer call sends the messages.
-            ran = not self._node.stopped
+            was_running = not self._node.stopped
             try:
                 result = event()
                 if self._alone_with_log:
                     self._compact(dict)
             except MemberStopped as stopped:
-                if ran:
+                if was_running:
                     # Log the error, because the caller may be a network thread that discards it.
                     _LOG.error("%s", stopped)
-                self._loop.end()
+                self._loop.request_stop()
                 raise
             if self._raft.role == "leader":
                 self._heartbeat_ns = self._clock.now()
-            envelopes = self._outbox.take()
+            envelopes = self._outbox.drain()
             self._changed.notify_all()
-        self._outbox.post(envelopes)
+        self._outbox.deliver(envelopes)
         return result

@@ -10,7 +10,7 @@ from k8slab.domain.replicas import replicate
 
 # The controller attributes included in snapshots. Only the leader tracks the existing pods, and a new leader rebuilds
 # that from the cluster state.
-_MEMORY: Final = (
+_SNAPSHOT_ATTRIBUTES: Final = (
     "_daemons", "_failed", "_made", "_numbered", "_numbers", "_pods", "_replicas", "_specs", "_starts", "_succeeded",
     "_dropped", "_journal_start",
 )  # fmt: skip
@@ -23,12 +23,12 @@ class ReplicatedWorkloads(WorkloadController):
     cluster state.
     """
 
-    def __init__(self, state: ClusterStatePort, sink: EventSinkPort, intents: IntentPort) -> None:
+    def __init__(self, state: ClusterStatePort, sink: EventSinkPort, commands: IntentPort) -> None:
         super().__init__(state, sink)
-        self._intents = intents
-        intents.register("deploy", super().add)
-        intents.register("scale", super().scale)
-        replicate(self, "workloads", intents, memory=_MEMORY)
+        self._intents = commands
+        commands.register("deploy", super().add)
+        commands.register("scale", super().scale)
+        replicate(self, "workloads", commands, memory=_SNAPSHOT_ATTRIBUTES)
 
     def add(self, spec: WorkloadSpec) -> int:
         """Add a workload on all members and return its number."""

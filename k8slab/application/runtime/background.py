@@ -13,18 +13,18 @@ _LOG: Final = logging.getLogger("k8slab")
 
 
 @dataclass
-class _Bell:
+class _WakeSignal:
     """Signals a waiting thread to wake early or to exit."""
 
-    rung: threading.Event = field(default_factory=threading.Event)
-    over: bool = False
+    event: threading.Event = field(default_factory=threading.Event)
+    stopped: bool = False
 
-    def ring(self) -> None:
-        self.rung.set()
+    def wake(self) -> None:
+        self.event.set()
 
-    def end(self) -> None:
-        self.over = True
-        self.rung.set()
+    def stop(self) -> None:
+        self.stopped = True
+        self.event.set()
 
 
 class BackgroundLoop:
@@ -41,9 +41,9 @@ class BackgroundLoop:
         self._interval_s = interval_s
         self._name = name
         self._lock = threading.Lock()
-        self._bell = _Bell()
+        self._signal = _WakeSignal()
         self._thread: threading.Thread | None = None
-        self._last_wish = weakref.finalize(self, self._bell.end)
+        self._finalizer = weakref.finalize(self, self._signal.stop)
 
     @property
     def running(self) -> bool:
@@ -57,37 +57,37 @@ class BackgroundLoop:
             if self.running:
                 return
             # Use a new signal, because a previous thread may still be exiting.
-            self._bell = _Bell()
-            self._last_wish.detach()
-            self._last_wish = weakref.finalize(self, self._bell.end)
-            arguments = (self._step, self._interval_s, self._bell)
+            self._signal = _WakeSignal()
+            self._finalizer.detach()
+            self._finalizer = weakref.finalize(self, self._signal.stop)
+            arguments = (self._step, self._interval_s, self._signal)
             self._thread = threading.Thread(target=_run, args=arguments, name=self._name, daemon=True)
             self._thread.start()
 
     def wake(self) -> None:
         """Run the next step now, ahead of its scheduled time."""
-        self._bell.ring()
+        self._signal.wake()
 
-    def end(self) -> None:
+    def request_stop(self) -> None:
         """Request a stop without joining the thread, which may need a lock that the caller holds."""
-        self._bell.end()
+        self._signal.stop()
 
     def stop(self) -> None:
         """Stop the thread and wait for it to exit. When called from a step, return immediately."""
-        self._bell.end()
+        self._signal.stop()
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():
             thread.join()
 
 
-def _run(step: weakref.WeakMethod[Callable[[], float | None]], interval_s: float, bell: _Bell) -> None:
+def _run(step: weakref.WeakMethod[Callable[[], float | None]], interval_s: float, signal: _WakeSignal) -> None:
     wait_s: float | None = interval_s
     while True:
-        bell.rung.wait(min(interval_s if wait_s is None else max(wait_s, 0.0), threading.TIMEOUT_MAX))
-        if bell.over:
+        signal.event.wait(min(interval_s if wait_s is None else max(wait_s, 0.0), threading.TIMEOUT_MAX))
+        if signal.stopped:
             return
-        bell.rung.clear()
-        if bell.over:  # stop was requested between the first check and clear()
+        signal.event.clear()
+        if signal.stopped:  # stop was requested between the first check and clear()
             return
         method = step()
         if method is None:

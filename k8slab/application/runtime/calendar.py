@@ -12,10 +12,10 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ClockPort, ControllerPort
 from k8slab.errors import InputError, StateConflict, UnknownName
-from k8slab.kernels.runtime.fast_forward_columns import Rounds
+from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 
 # Maximum rounds in which controllers may trigger each other within one time step. Converging ones need far fewer.
-ROUNDS: Final = 1000
+MAX_ROUNDS: Final = 1000
 
 
 class Rank(IntEnum):
@@ -58,7 +58,7 @@ class Ticks:
 
 
 @runtime_checkable
-class FarSighted(ControllerPort, Protocol):
+class LookaheadController(ControllerPort, Protocol):
     """A controller that can run ahead through steps that affect no other controller, and roll them back."""
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
@@ -68,40 +68,40 @@ class FarSighted(ControllerPort, Protocol):
         time alone.
         """
 
-    def go_back(self, to_ns: int) -> None:
+    def roll_back(self, to_ns: int) -> None:
         """Undo the last lookahead from `to_ns` on, because an input changes at that time."""
 
 
 @runtime_checkable
-class Patient(ControllerPort, Protocol):
+class ScanningController(ControllerPort, Protocol):
     """A controller that scans periodically and can state the conditions under which its scans have no effect."""
 
-    def rounds(self, now_ns: int) -> Rounds | None:
+    def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
         """Return the upcoming scans and the conditions for skipping them, or None if these are unknown.
 
         The result's `before_ns` is the next time at which the controller is due for other work.
         """
 
-    def skip_rounds(self, before_ns: int) -> None:
+    def skip_scans(self, before_ns: int) -> None:
         """Skip the scans before `before_ns`. Any deferred scans run now, with their original results."""
 
 
-class LeaperPort(Protocol):
+class FastForwardPort(Protocol):
     """Simulates many time steps of a set of controllers at once, with the same result as single steps."""
 
     @property
     def covers(self) -> Collection[ControllerPort]:
         """The controllers whose work is simulated."""
 
-    def leap(
+    def fast_forward(
         self,
         before_ns: int,
-        beside: Collection[FarSighted],
+        lookahead: Collection[LookaheadController],
         *,
-        some_may_wait: bool,
+        allow_pending: bool,
         may_join: Callable[[NodeTemplate], bool],
-        heeded: Collection[int],
-        rounds: Rounds | None,
+        watched_nodes: Collection[int],
+        scans: ScanSchedule | None,
     ) -> bool:
         """Simulate the covered controllers up to, but excluding, `before_ns`.
 
@@ -131,7 +131,7 @@ class Calendar:
     - `heeds_nodes = False`: joining nodes do not wake it, unless `heeds_node(labels, taints)` returns True.
     """
 
-    leaper: LeaperPort | None = None
+    fast_forwarder: FastForwardPort | None = None
     # Rounds allowed per time step in addition to MAX_ROUNDS, for work that is known to be sequential and finite.
     extra_rounds = 0
 
@@ -144,11 +144,11 @@ class Calendar:
         self._clock = clock
         self._lock = lock if lock is not None else nullcontext()
         self._controllers: list[ControllerPort] = []
-        self._far_sighted: list[FarSighted] = []
+        self._lookahead: list[LookaheadController] = []
         # The first ScanningController, cached because protocol checks are slow.
-        self._patient: Patient | None = None
-        self._heeding_some: list[Any] = []
-        self._heeds_node: list[Callable[..., bool]] = []
+        self._scanner: ScanningController | None = None
+        self._pod_watchers: list[Any] = []
+        self._node_predicates: list[Callable[..., bool]] = []
         for controller in controllers:
             self.add(controller)
 
@@ -162,30 +162,30 @@ class Calendar:
         if any(other.name == controller.name for other in self._controllers):
             raise StateConflict(f"two controllers are named {controller.name!r}")
         self._controllers.append(controller)
-        if isinstance(controller, FarSighted):
-            self._far_sighted.append(controller)
-        self._controllers.sort(key=lambda one: (one.rank, one.name))
-        self._sort_out()
+        if isinstance(controller, LookaheadController):
+            self._lookahead.append(controller)
+        self._controllers.sort(key=lambda item: (item.rank, item.name))
+        self._index_controllers()
 
     def remove(self, name: str) -> None:
         """Remove a controller by name. Raises UnknownName if there is none."""
-        names = [one.name for one in self._controllers]
+        names = [controller.name for controller in self._controllers]
         if name not in names:
             raise UnknownName("controller", name, names)
-        gone = self._controllers.pop(names.index(name))
-        self._far_sighted = [one for one in self._far_sighted if one is not gone]
-        self._sort_out()
+        removed = self._controllers.pop(names.index(name))
+        self._lookahead = [controller for controller in self._lookahead if controller is not removed]
+        self._index_controllers()
 
     def wrap(self, make: Callable[[ControllerPort], ControllerPort]) -> None:
         """Replace each controller with `make(controller)`, which must have the same name and rank."""
-        self._controllers = [make(one) for one in self._controllers]
-        self._far_sighted = [one for one in self._controllers if isinstance(one, FarSighted)]
-        self._sort_out()
+        self._controllers = [make(controller) for controller in self._controllers]
+        self._lookahead = [controller for controller in self._controllers if isinstance(controller, LookaheadController)]
+        self._index_controllers()
 
-    def _sort_out(self) -> None:
-        self._patient = next((one for one in self._controllers if isinstance(one, Patient)), None)
-        self._heeding_some = [one for one in self._controllers if hasattr(one, "heeds_pods_on")]
-        self._heeds_node = [one.heeds_node for one in self._controllers if hasattr(one, "heeds_node")]
+    def _index_controllers(self) -> None:
+        self._scanner = next((controller for controller in self._controllers if isinstance(controller, ScanningController)), None)
+        self._pod_watchers = [controller for controller in self._controllers if hasattr(controller, "heeds_pods_on")]
+        self._node_predicates = [controller.heeds_node for controller in self._controllers if hasattr(controller, "heeds_node")]
 
     def next_ns(self) -> int:
         """Return the next time at which a controller is due, or NEVER."""
@@ -194,21 +194,21 @@ class Calendar:
     def _due_ns(self) -> list[int]:
         """Return the time at which each controller is due."""
         now_ns = self._clock.now()
-        return [NEVER if (at_ns := one.next_ns(now_ns)) is None else at_ns for one in self._controllers]
+        return [NEVER if (at_ns := controller.next_ns(now_ns)) is None else at_ns for controller in self._controllers]
 
     def step(self) -> bool:
         """Run the due controllers repeatedly until none is due. Return whether any ran."""
         now_ns = self._clock.now()
         with self._lock:
-            for round_number in range(ROUNDS + self.extra_rounds):
-                ran = self._round(now_ns)
+            for round_number in range(MAX_ROUNDS + self.extra_rounds):
+                ran = self._run_round(now_ns)
                 if not ran:
                     return round_number > 0
         raise StateConflict(
-            f"controllers trigger each other endlessly at {now_ns:,} ns: {', '.join(one.name for one in ran)}"
+            f"controllers trigger each other endlessly at {now_ns:,} ns: {', '.join(controller.name for controller in ran)}"
         )
 
-    def run_until(self, until_ns: int, each: Callable[[int], None] | None = None) -> None:
+    def run_until(self, until_ns: int, on_step: Callable[[int], None] | None = None) -> None:
         """Run all time steps up to and including `until_ns`, and advance the clock to that time.
 
         `on_step` is called with the time after each step or fast-forward interval. Raises InputError if `until_ns` is
@@ -222,66 +222,66 @@ class Calendar:
             at_ns = max(min(due_ns, default=NEVER), self._clock.now())
             if at_ns > until_ns:
                 break
-            if not self._leaps(at_ns, until_ns, due_ns):
+            if not self._try_fast_forward(at_ns, until_ns, due_ns):
                 self._clock.sleep_until(at_ns)
                 self.step()
-            if each is not None:
-                each(self._clock.now())
+            if on_step is not None:
+                on_step(self._clock.now())
         self._clock.sleep_until(until_ns)
 
-    def _leaps(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
+    def _try_fast_forward(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
         """Try to fast-forward until an uncovered controller is due. Return whether any progress was made.
 
         `due_ns` holds the time at which each controller is due.
         """
-        leaper, patient = self.leaper, self._patient
-        if leaper is None:
+        forwarder, scanner = self.fast_forwarder, self._scanner
+        if forwarder is None:
             return False
-        others, covered, before_ns, own_ns = [], leaper.covers, until_ns + 1, NEVER
-        for one, its_ns in zip(self._controllers, due_ns, strict=True):
-            if one not in covered:
-                others.append(one)
-                if one is patient:
-                    own_ns = its_ns
-                elif its_ns < before_ns and one not in self._far_sighted:
-                    before_ns = its_ns
-        if before_ns <= at_ns or _any_heeds("heeds_pods", others, default=True):
+        others, covered, before_ns, scanner_ns = [], forwarder.covers, until_ns + 1, NEVER
+        for controller, next_ns in zip(self._controllers, due_ns, strict=True):
+            if controller not in covered:
+                others.append(controller)
+                if controller is scanner:
+                    scanner_ns = next_ns
+                elif next_ns < before_ns and controller not in self._lookahead:
+                    before_ns = next_ns
+        if before_ns <= at_ns or _any_watches("heeds_pods", others, default=True):
             return False
-        may_join = (lambda _: False) if _any_heeds("heeds_nodes", others, default=True) else self._is_unheeded
+        may_join = (lambda _: False) if _any_watches("heeds_nodes", others, default=True) else self._is_unwatched
         # The scan schedule is needed only if the scanner is due before the others or watches pending pods.
-        in_time = own_ns < before_ns or getattr(patient, "heeds_waiting", False)
-        rounds = patient.rounds(self._clock.now()) if patient is not None and in_time else None
-        if patient is not None and rounds is not None:
-            if rounds.every_ns == 0 and rounds.next_ns <= at_ns:
+        needs_scans = scanner_ns < before_ns or getattr(scanner, "heeds_waiting", False)
+        scans = scanner.scan_schedule(self._clock.now()) if scanner is not None and needs_scans else None
+        if scanner is not None and scans is not None:
+            if scans.period_ns == 0 and scans.next_ns <= at_ns:
                 return False  # none of its scans can be skipped, and it is due first
             # The scan schedule already accounts for pending pods.
-            own_ns = rounds.before_ns
-            others.remove(patient)
-        if own_ns <= at_ns:
+            scanner_ns = scans.before_ns
+            others.remove(scanner)
+        if scanner_ns <= at_ns:
             return False
         with self._lock:
-            leapt = leaper.leap(
-                min(before_ns, own_ns), self._far_sighted, may_join=may_join, rounds=rounds,
-                some_may_wait=not _any_heeds("heeds_waiting", others, default=False),
-                heeded=[row for one in self._heeding_some for row in one.heeds_pods_on],
+            advanced = forwarder.fast_forward(
+                min(before_ns, scanner_ns), self._lookahead, may_join=may_join, scans=scans,
+                allow_pending=not _any_watches("heeds_waiting", others, default=False),
+                watched_nodes=[row for controller in self._pod_watchers for row in controller.heeds_pods_on],
             )  # fmt: skip
-        if patient is not None and rounds is not None and leapt:
-            patient.skip_rounds(self._clock.now())
-        return leapt
+        if scanner is not None and scans is not None and advanced:
+            scanner.skip_scans(self._clock.now())
+        return advanced
 
-    def _is_unheeded(self, node: NodeTemplate) -> bool:
-        return not any(heeds(node.labels, node.taints) for heeds in self._heeds_node)
+    def _is_unwatched(self, node: NodeTemplate) -> bool:
+        return not any(watches(node.labels, node.taints) for watches in self._node_predicates)
 
-    def _round(self, now_ns: int) -> list[ControllerPort]:
+    def _run_round(self, now_ns: int) -> list[ControllerPort]:
         """Run each controller that is due when its turn comes, and return those that ran."""
         ran = []
-        for one in self._controllers:
-            at_ns = one.next_ns(now_ns)
+        for controller in self._controllers:
+            at_ns = controller.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
-                one.run_once(now_ns)
-                ran.append(one)
+                controller.run_once(now_ns)
+                ran.append(controller)
         return ran
 
 
-def _any_heeds(what: str, controllers: Iterable[ControllerPort], *, default: bool) -> bool:
-    return any(map(getattr, controllers, repeat(what), repeat(default)))
+def _any_watches(flag: str, controllers: Iterable[ControllerPort], *, default: bool) -> bool:
+    return any(map(getattr, controllers, repeat(flag), repeat(default)))

@@ -38,12 +38,12 @@ class PeriodicController:
         self._ticks.take(now_ns)
         self._act()
 
-    def ask(self, now_ns: int) -> None:
+    def trigger(self, now_ns: int) -> None:
         """Make the controller due now. The following run is one period later."""
         self._ticks.next_ns = now_ns
 
 
-class _Sheltered:
+class _IsolatedController:
     """Wraps a controller so that an exception suspends it temporarily without stopping the others.
 
     retry_ns   : by controller name, the time until which it is suspended
@@ -51,22 +51,22 @@ class _Sheltered:
     """
 
     def __init__(
-        self, controller: ControllerPort, resting: Mapping[str, int], failed: Callable[[str, Exception, int], int]
+        self, controller: ControllerPort, retry_ns: Mapping[str, int], on_failure: Callable[[str, Exception, int], int]
     ) -> None:
         self.name = controller.name
         self.rank = controller.rank
         self._controller = controller
-        self._resting = resting
-        self._failed = failed
+        self._retry_ns = retry_ns
+        self._on_failure = on_failure
 
     def next_ns(self, now_ns: int) -> int | None:
-        rests_until_ns = self._resting.get(self.name, 0)
-        if now_ns < rests_until_ns:
-            return rests_until_ns
+        retry_at_ns = self._retry_ns.get(self.name, 0)
+        if now_ns < retry_at_ns:
+            return retry_at_ns
         try:
             return self._controller.next_ns(now_ns)
         except Exception as failure:
-            return self._failed(self.name, failure, now_ns)
+            return self._on_failure(self.name, failure, now_ns)
 
     def run_once(self, now_ns: int) -> None:
         try:
@@ -74,7 +74,7 @@ class _Sheltered:
         except NotLeader:
             raise  # without leadership, no other controller may act either
         except Exception as failure:
-            self._failed(self.name, failure, now_ns)
+            self._on_failure(self.name, failure, now_ns)
 
 
 class ControlLoop:
@@ -132,7 +132,7 @@ class ControlLoop:
         start_ns = clock.now() + period_ns
         self._services = [PeriodicController(name, rank, act, period_ns, start_ns) for name, rank, act in checks]
         self._period_ns = period_ns
-        self._resting: dict[str, int] = {}
+        self._retry_ns: dict[str, int] = {}
         self._failures: list[Exception] = []
         self.calendar = Calendar(clock, lock=self._lock)
         for service in self._services:
@@ -152,10 +152,10 @@ class ControlLoop:
             If its name is taken.
         """
         with self._lock:
-            self.calendar.add(_Sheltered(controller, self._resting, self._failed))
+            self.calendar.add(_IsolatedController(controller, self._retry_ns, self._on_failure))
 
-    def _failed(self, name: str, failure: Exception, now_ns: int) -> int:
-        self._resting[name] = until_ns = now_ns + self._period_ns
+    def _on_failure(self, name: str, failure: Exception, now_ns: int) -> int:
+        self._retry_ns[name] = until_ns = now_ns + self._period_ns
         self._failures.append(failure)
         _LOG.error("controller %r failed; retrying in %g s", name, self._period_ns / SECOND_NS, exc_info=failure)
         return until_ns
@@ -187,7 +187,7 @@ class ControlLoop:
         with self._lock:
             for name in HEALTH_CHECKS:
                 self.calendar.remove(name)
-            self._services = [one for one in self._services if one.name not in HEALTH_CHECKS]
+            self._services = [service for service in self._services if service.name not in HEALTH_CHECKS]
             for controller in controllers:
                 self.add(controller)
 
@@ -202,13 +202,13 @@ class ControlLoop:
         with self._lock:
             now_ns = self._clock.now()
             for service in self._services:
-                service.ask(now_ns)
-            self._resting.clear()
-            self._turn()
+                service.trigger(now_ns)
+            self._retry_ns.clear()
+            self._step_calendar()
             for failure in self._failures:
                 raise failure
 
-    def _turn(self) -> None:
+    def _step_calendar(self) -> None:
         """Run the controllers that are due."""
         # Lock before clearing, because another thread may be about to raise the failures of its own step.
         with self._lock:
@@ -223,6 +223,6 @@ class ControlLoop:
         float or None
             The seconds until the next controller is due, or None if none is scheduled.
         """
-        self._turn()
+        self._step_calendar()
         at_ns = self.calendar.next_ns()
         return None if at_ns == NEVER else max(at_ns - self._clock.now(), 0) / SECOND_NS

@@ -37,7 +37,7 @@ class ControllerRows:
         """Replicate emitted rows across a Raft cluster."""
         replicate(self, "rows", intents, verbs=("emit",), memory=self.MEMORY)
 
-    def of(self, table: str) -> list[dict[str, Any]]:
+    def recent(self, table: str) -> list[dict[str, Any]]:
         """Return the last 1,000 rows of a table, oldest first."""
         with self._state.lock:
             if table not in self._rows:

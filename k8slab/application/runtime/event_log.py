@@ -12,10 +12,10 @@ import numpy.typing as npt
 from k8slab.domain.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
-_MANY: Final = frozenset((np.ndarray, list))
+_SEQUENCE_TYPES: Final = frozenset((np.ndarray, list))
 # Deferred autoscaler scans emit rows to these tables late, so they must be sorted by time.
-_BY_TIME: Final = ("events", "node_scaling")
-_IN_ORDER: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
+_NEEDS_SORTING: Final = ("events", "node_scaling")
+_ROW_GETTERS: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
 
 
 class EventLog:
@@ -34,8 +34,8 @@ class EventLog:
         """Add one row, or one row per element if any value is an array or a list."""
         fields = TABLES[table]
         assert columns.keys() == fields.keys(), f"{table}: columns {sorted(columns)}, expected {sorted(fields)}"
-        values = _IN_ORDER[table](columns)
-        if _MANY.isdisjoint(map(type, values)):
+        values = _ROW_GETTERS[table](columns)
+        if _SEQUENCE_TYPES.isdisjoint(map(type, values)):
             self._rows[table].append(values)
             return
         values = [value.tolist() if type(value) is np.ndarray else value for value in values]
@@ -50,11 +50,11 @@ class EventLog:
 
     def columns(self, table: str) -> dict[str, npt.NDArray[Any]]:
         """Return a table as arrays by column name, in time order."""
-        told = self.since(table, 0)
-        if table not in _BY_TIME:
-            return told
-        order = told["time_ns"].argsort(kind="stable")
-        return {name: column[order] for name, column in told.items()}
+        arrays = self.since(table, 0)
+        if table not in _NEEDS_SORTING:
+            return arrays
+        order = arrays["time_ns"].argsort(kind="stable")
+        return {name: column[order] for name, column in arrays.items()}
 
     def since(self, table: str, first: int) -> dict[str, npt.NDArray[Any]]:
         """Return the rows from index `first` on, as arrays by column name, in emission order."""
@@ -62,6 +62,6 @@ class EventLog:
         width = len(TABLES[table])
         flat = list(chain.from_iterable(rows))
         return {
-            name: np.array(flat[at::width], dtype=_DTYPES[kind])
-            for at, (name, kind) in enumerate(TABLES[table].items())
+            name: np.array(flat[offset::width], dtype=_DTYPES[kind])
+            for offset, (name, kind) in enumerate(TABLES[table].items())
         }

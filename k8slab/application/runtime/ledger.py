@@ -13,8 +13,8 @@ from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodReposit
 
 E = TypeVar("E", Pod, Node)
 _LOCKS: Final[WeakKeyDictionary[object, Any]] = WeakKeyDictionary()
-_ANY_OTHER: Final = threading.RLock()
-_REGISTRY: Final = threading.Lock()
+_FALLBACK_LOCK: Final = threading.RLock()
+_REGISTRY_LOCK: Final = threading.Lock()
 
 
 class Ledger:
@@ -35,29 +35,29 @@ class Ledger:
     def assign(self, pod: Pod, node_id: str) -> None:
         """Store the pod as running on the node, and update `pod` to match."""
         with self.lock:
-            held = self._stored(pod.pod_id)
-            if held is not None and held.node_id and (held.node_id != node_id or _request(held) != _request(pod)):
-                self.release(held)
+            stored = self._stored(pod.pod_id)
+            if stored is not None and stored.node_id and (stored.node_id != node_id or _request(stored) != _request(pod)):
+                self.release(stored)
             self._store(pod, node_id, PodPhase.RUNNING)
             self._charge(node_id, pod, +1)
 
     def release(self, pod: Pod) -> None:
         """Store the pod as pending, update `pod` to match, and release its resources."""
         with self.lock:
-            held = self._stored(pod.pod_id)
+            stored = self._stored(pod.pod_id)
             self._store(pod, "", PodPhase.PENDING)
-            if held is not None:
-                self._charge(held.node_id, held, -1)
+            if stored is not None:
+                self._charge(stored.node_id, stored, -1)
 
     def remove(self, pod: Pod) -> None:
         """Delete the pod and release its resources."""
         with self.lock:
-            held = self._stored(pod.pod_id)
-            if held is not None:
+            stored = self._stored(pod.pod_id)
+            if stored is not None:
                 self.pods.delete_pod(pod.pod_id)
-                self._charge(held.node_id, held, -1)
+                self._charge(stored.node_id, stored, -1)
 
-    def settle(self) -> None:
+    def release_succeeded(self) -> None:
         """Release the resources of succeeded pods, which repositories without a shared state do not do themselves."""
         if self._shared:
             return
@@ -113,10 +113,10 @@ def lock_of(repository: object) -> AbstractContextManager[Any]:
     if state is not None:
         return state.lock
     try:
-        with _REGISTRY:
+        with _REGISTRY_LOCK:
             return cast(AbstractContextManager[Any], _LOCKS.setdefault(repository, threading.RLock()))
     except TypeError:  # unhashable, or without weak references
-        return _ANY_OTHER
+        return _FALLBACK_LOCK
 
 
 def _request(pod: Pod) -> tuple[float, float]:

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
-from k8slab.application.admission.controller import Admission, Limits, NamespaceRules
+from k8slab.application.admission.controller import AdmissionController, Limits, NamespaceRules
 from k8slab.application.disruption.budgets import Budget
-from k8slab.application.disruption.draining import Draining
-from k8slab.application.health.live import LiveHealth, PodNews
+from k8slab.application.disruption.draining import NodeDrainer
+from k8slab.application.health.live import LiveHealth, PodFailurePoller
 from k8slab.application.health.pod_prober import PodProber
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
 from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
@@ -58,7 +58,7 @@ class LiveCluster:
         metrics: MetricsPort,
         control: ControlLoop,
         clock: TimePort,
-        draining: Draining,
+        draining: NodeDrainer,
         intents: IntentPort | None = None,
     ) -> None:
         self._state = state
@@ -68,21 +68,21 @@ class LiveCluster:
         self.rows = draining.rows
         self._health: LiveHealth | None = None
         self._preemption: LivePreemption | None = None
-        self._admission: Admission | None = None
+        self._admission: AdmissionController | None = None
         self.workloads = (
             WorkloadController(state, self.rows)
             if intents is None
             else ReplicatedWorkloads(state, self.rows, intents)
         )
         self.budgets, self.evictor = draining.budgets, draining.evictor
-        self.budgets.count_by(self.workloads)
+        self.budgets.set_scales(self.workloads)
         self._scalers: dict[str, HorizontalScaler] = {}
         self._intents = intents
         if intents is not None:
             self._join(intents)
         control.add(self.workloads)
 
-    def preempting(self, policy: Policy, seed: int = 0) -> LivePreemption:
+    def enable_preemption(self, policy: Policy, seed: int = 0) -> LivePreemption:
         """Enable preemption under a policy. Victims get their grace period, and budgets are respected."""
         workloads = self.workloads
         preemptor = Preemptor(
@@ -92,14 +92,14 @@ class LiveCluster:
         self._preemption = LivePreemption(self._state, preemptor, self._clock)
         return self._preemption
 
-    def admitting(
+    def enable_admission(
         self, rules: Sequence[NamespaceRules], priority_classes: Mapping[str, int], limits_of: Callable[[int], Limits]
-    ) -> Admission:
+    ) -> AdmissionController:
         """Apply quotas and limit ranges to all new pods. Existing pods count toward the quotas."""
         with self._state.lock:
             workloads = self.workloads
-            admission = Admission(
-                self._state, self.rows, rules, priority_classes, workloads.try_again, limits_of, self.evictor.grace_ns
+            admission = AdmissionController(
+                self._state, self.rows, rules, priority_classes, workloads.retry_rejected, limits_of, self.evictor.grace_ns
             )
             admission.adopt()
             if self._intents is not None:
@@ -110,15 +110,15 @@ class LiveCluster:
 
     def _join(self, intents: IntentPort) -> None:
         replicate(self, "live", intents, verbs=("autoscale", "protect"), memory=())
-        intents.keep("scalers", self._scaled, self._scale_these)
+        intents.keep("scalers", self._hpas, self._restore_hpas)
 
-    def _scaled(self) -> dict[str, HorizontalPodAutoscaler]:
+    def _hpas(self) -> dict[str, HorizontalPodAutoscaler]:
         """Return the HPA of each autoscaled deployment."""
         return {name: scaler.autoscalers[0].hpa for name, scaler in self._scalers.items()}
 
-    def _scale_these(self, wanted: dict[str, HorizontalPodAutoscaler]) -> None:
-        for name in [*wanted, *(self._scalers.keys() - wanted.keys())]:
-            self.autoscale(name, wanted.get(name))
+    def _restore_hpas(self, hpas: dict[str, HorizontalPodAutoscaler]) -> None:
+        for name in [*hpas, *(self._scalers.keys() - hpas.keys())]:
+            self.autoscale(name, hpas.get(name))
 
     # -- workloads ------------------------------------------------------------------------
 
@@ -129,10 +129,10 @@ class LiveCluster:
         with self._state.lock:
             request = self._state.schema.vector({PODS: 1, **request_of(template)})
             # A preempting policy matches budgets to pods by label.
-            known_by = {} if self._preemption is None else {WORKLOAD: name}
+            budget_labels = {} if self._preemption is None else {WORKLOAD: name}
             self.workloads.add(
                 WorkloadSpec(
-                    name, "Deployment", request, replicas, template.namespace, {**template.labels, **known_by},
+                    name, "Deployment", request, replicas, template.namespace, {**template.labels, **budget_labels},
                     tolerations_of(template), template.priority, spec_of(template), start_ns=0,
                 )
             )  # fmt: skip
@@ -146,7 +146,7 @@ class LiveCluster:
         """Set the autoscaler of a deployment, replacing any previous one. None removes it."""
         with self._state.lock:
             self.workloads.owner(name)
-            if self._scaled().get(name) == hpa:
+            if self._hpas().get(name) == hpa:
                 # Keep the existing history, so that a caller can safely retry after an unknown outcome.
                 return
             if name in self._scalers:
@@ -187,7 +187,7 @@ class LiveCluster:
 
     # -- health -----------------------------------------------------------------------------
 
-    def watch(
+    def enable_health_controllers(
         self,
         pods: PodRepositoryPort,
         source: HealthSourcePort,
@@ -207,26 +207,26 @@ class LiveCluster:
             )  # fmt: skip
             if self._intents is not None:
                 health.join(self._intents)
-            news = PodNews(self._state, pods, source, health.exited, period_ns, self._clock.now())
-            self._control.replace_health_checks([*health.controllers, news])
+            pod_reports = PodFailurePoller(self._state, pods, source, health.exited, period_ns, self._clock.now())
+            self._control.replace_health_checks([*health.controllers, pod_reports])
             self._health = health
 
     def report_ill(self, pod_id: str) -> None:
         """Make a pod fail its probes."""
         with self._state.lock:
-            self._prober().fall_ill(self._one_pod(pod_id), self._clock.now())
+            self._prober().fall_ill(self._pod_rows(pod_id), self._clock.now())
 
     def report_well(self, pod_id: str) -> None:
         """Make a pod pass its probes again."""
         with self._state.lock:
-            self._prober().get_well(self._one_pod(pod_id), self._clock.now())
+            self._prober().get_well(self._pod_rows(pod_id), self._clock.now())
 
     def _prober(self) -> PodProber:
         if self._health is None:
             raise StateConflict("Pod probes are not enabled. Call heal_as_kubernetes() first.")
         return self._health.prober
 
-    def _one_pod(self, pod_id: str) -> Ints:
+    def _pod_rows(self, pod_id: str) -> Ints:
         return np.array([self._row(self._state.pod_row(pod_id), "pod", pod_id)], dtype=np.int64)
 
     # -- disruptions ------------------------------------------------------------------------
@@ -257,10 +257,10 @@ class LiveCluster:
     def _row(self, row: int, kind: str, name: str) -> int:
         if row < 0:
             state = self._state
-            known = state.node_names if kind == "node" else [state.pod_name(int(p)) for p in _there(state)]
+            known = state.node_names if kind == "node" else [state.pod_name(int(p)) for p in _live_pod_rows(state)]
             raise UnknownName(kind, name, known)
         return row
 
 
-def _there(state: ClusterStatePort) -> Ints:
+def _live_pod_rows(state: ClusterStatePort) -> Ints:
     return np.flatnonzero(state.pod_alive)

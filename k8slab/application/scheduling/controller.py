@@ -14,18 +14,18 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS
-from k8slab.domain.scheduling.queueing.queue import LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS
-from k8slab.kernels.runtime.fast_forward_columns import Rules
+from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS, UNSCHEDULABLE_FLUSH_NS
+from k8slab.kernels.runtime.fast_forward_columns import RetryRules
 
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_FREES: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
-_NODES: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")
-_COMES: Final = ("POD_ADDED", "UNBOUND")
+_RELEASE_EVENTS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
+_NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")
+_PENDING_EVENTS: Final = ("POD_ADDED", "UNBOUND")
 # Event types that can make pods with required pod affinity or hard spread schedulable.
-_GATHERS: Final = ("BOUND", "NODE_REMOVED")
-_BLOCK: Final = 64
+_TOPOLOGY_EVENTS: Final = ("BOUND", "NODE_REMOVED")
+_NODE_BLOCK: Final = 64
 # The backoff table's length. An int64 backoff has reached its maximum after this many failures.
-_REFUSALS: Final = 64
+_BACKOFF_STEPS: Final = 64
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
@@ -47,7 +47,7 @@ class DeviceChooser(Protocol):
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
 
 
-class Waiting:
+class UnschedulablePods:
     """The unschedulable pods, as columns, in the order in which they were requeued.
 
     rows          : int64[W]
@@ -62,14 +62,14 @@ class Waiting:
         self,
         rows: Ints = _NO_ROWS,
         sequence: Ints = _NO_ROWS,
-        refusals: Ints = _NO_ROWS,
+        failures: Ints = _NO_ROWS,
         since_ns: Ints = _NO_ROWS,
-        plain: Mask | None = None,
-        social: Mask | None = None,
+        capacity_only: Mask | None = None,
+        needs_peers: Mask | None = None,
     ) -> None:
-        self.rows, self.sequence, self.refusals, self.since_ns = rows, sequence, refusals, since_ns
-        self.plain = np.zeros(len(rows), dtype=np.bool_) if plain is None else plain
-        self.social = np.zeros(len(rows), dtype=np.bool_) if social is None else social
+        self.rows, self.sequence, self.failures, self.since_ns = rows, sequence, failures, since_ns
+        self.capacity_only = np.zeros(len(rows), dtype=np.bool_) if capacity_only is None else capacity_only
+        self.needs_peers = np.zeros(len(rows), dtype=np.bool_) if needs_peers is None else needs_peers
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -77,19 +77,19 @@ class Waiting:
     def keep(self, mask: Mask) -> None:
         """Drop the pods that are not in the mask."""
         self.rows, self.sequence = self.rows[mask], self.sequence[mask]
-        self.refusals, self.since_ns = self.refusals[mask], self.since_ns[mask]
-        self.plain, self.social = self.plain[mask], self.social[mask]
+        self.failures, self.since_ns = self.failures[mask], self.since_ns[mask]
+        self.capacity_only, self.needs_peers = self.capacity_only[mask], self.needs_peers[mask]
 
     def add(
-        self, rows: Ints, sequence: Ints, refusals: Ints, since_ns: int | Ints, plain: Mask, social: Mask
+        self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
     ) -> None:
         """Append pods that failed at `since_ns`."""
         self.rows = np.concatenate([self.rows, rows])
         self.sequence = np.concatenate([self.sequence, sequence])
-        self.refusals = np.concatenate([self.refusals, refusals])
+        self.failures = np.concatenate([self.failures, failures])
         self.since_ns = np.concatenate([self.since_ns, np.full(len(rows), since_ns)])
-        self.plain = np.concatenate([self.plain, plain])
-        self.social = np.concatenate([self.social, social])
+        self.capacity_only = np.concatenate([self.capacity_only, capacity_only])
+        self.needs_peers = np.concatenate([self.needs_peers, needs_peers])
 
 
 class SchedulingController:
@@ -140,7 +140,7 @@ class SchedulingController:
         *,
         backoff: Backoff | None = None,
         force: bool = False,
-        by_room: bool = True,
+        capacity_only: bool = True,
     ) -> None:
         self.preempt: Callable[[Ints, int], object] | None = None
         self.may_ever_help: Callable[[Ints], Mask] | None = None
@@ -150,230 +150,230 @@ class SchedulingController:
         self._sink = sink
         self._backoff = backoff if backoff is not None else Backoff()
         self._force = force
-        self._by_room = by_room
-        self._spans: Ints = np.array([self._backoff.duration_ns(n) for n in range(_REFUSALS)], dtype=np.int64)
-        self._waiting = Waiting()
-        self._fresh = state.pending_rows()
-        self._sequence = len(self._fresh)
-        self._tried = 0
-        self._helped = False
-        self._seen = 0 if len(self._fresh) else state.version
+        self._capacity_only = capacity_only
+        self._backoff_ns: Ints = np.array([self._backoff.duration_ns(n) for n in range(_BACKOFF_STEPS)], dtype=np.int64)
+        self._unschedulable = UnschedulablePods()
+        self._initial_rows = state.pending_rows()
+        self._sequence = len(self._initial_rows)
+        self._attempts = 0
+        self._preempted = False
+        self._seen_version = 0 if len(self._initial_rows) else state.version
 
     @property
     def attempts(self) -> int:
         """The number of scheduling attempts so far."""
-        return self._tried
+        return self._attempts
 
     @property
     def waiting(self) -> int:
         """The number of unschedulable pods."""
-        return len(self._waiting)
+        return len(self._unschedulable)
 
     @property
     def waiting_rows(self) -> Ints:
         """int64[W]: the unschedulable pods, in the order in which they were requeued."""
-        return self._waiting.rows
+        return self._unschedulable.rows
 
     @property
-    def queue(self) -> Waiting:
+    def queue(self) -> UnschedulablePods:
         """The unschedulable pods as columns, for fast-forwarding. Callers must not modify it."""
-        return self._waiting
+        return self._unschedulable
 
     @property
     def sequence(self) -> int:
         """The sequence number of the next requeued pod."""
         return self._sequence
 
-    def rules(self, down: Mask) -> Rules:
-        """Return the retry rules for the fast-forward kernel. For `down`, bool[d], see `Rules`."""
-        return Rules(
-            self._spans, WINDOW_NS, self._backoff.max_ns != 0, LEFTOVER_AFTER_NS, LEFTOVER_EVERY_NS, down
+    def retry_rules(self, down: Mask) -> RetryRules:
+        """Return the retry rules for the fast-forward kernel. For `down`, bool[d], see `RetryRules`."""
+        return RetryRules(
+            self._backoff_ns, WINDOW_NS, self._backoff.max_ns != 0, MAX_UNSCHEDULABLE_NS, UNSCHEDULABLE_FLUSH_NS, down
         )
 
-    def helped_by_others_going(self, pod_rows: Ints) -> Mask:
+    def may_preempt(self, pod_rows: Ints) -> Mask:
         """Return which pods, bool[n], might preempt if they fail. False positives are possible."""
         if self.preempt is None:
             return np.zeros(len(pod_rows), dtype=np.bool_)
         return np.asarray(self._state.pod_priority[pod_rows] > self._state.lowest_priority)
 
-    def helped_by_others_ever(self, pod_rows: Ints) -> Mask:
+    def may_ever_preempt(self, pod_rows: Ints) -> Mask:
         """Like `may_preempt`, but valid for as long as no other pods arrive and no node changes."""
-        helped = self.helped_by_others_going(pod_rows)
-        if self.may_ever_help is not None and np.count_nonzero(helped):
-            helped &= self.may_ever_help(pod_rows)
-        return helped
+        possible = self.may_preempt(pod_rows)
+        if self.may_ever_help is not None and np.count_nonzero(possible):
+            possible &= self.may_ever_help(pod_rows)
+        return possible
 
-    def lived(self, waiting: Waiting, sequence: int, tried: int, refused_ns: Ints, refused: Ints) -> None:
+    def apply_fast_forward(self, queue: UnschedulablePods, sequence: int, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
         """Adopt the result of a fast-forward interval.
 
         That is the new queue and sequence number, the number of attempts made, and the times and rows of the pods that
         failed for the first time.
         """
-        self._waiting = waiting
+        self._unschedulable = queue
         self._sequence = sequence
-        self._tried += tried
-        if len(refused):
-            self._tell_refused(refused, refused_ns)
-        self._seen = self._state.version
+        self._attempts += attempts
+        if len(failed_rows):
+            self._emit_failed(failed_rows, failed_ns)
+        self._seen_version = self._state.version
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._state.version != self._seen:
+        if self._state.version != self._seen_version:
             return now_ns
-        return self._leftover_ns() if len(self._waiting.rows) else None
+        return self._leftover_ns() if len(self._unschedulable.rows) else None
 
     def run_once(self, now_ns: int) -> None:
-        changes, version = self._state.changes(self._seen), self._state.version
-        if not len(self._fresh) and self._concern_nobody(changes, now_ns):
-            self._seen = version
+        changes, version = self._state.changes(self._seen_version), self._state.version
+        if not len(self._initial_rows) and self._can_ignore(changes, now_ns):
+            self._seen_version = version
             return
-        self._helped = False
-        fresh = self._came(changes)
-        self._forget_those_who_need_no_node()
-        if not len(self._waiting):
-            if len(fresh):
-                self._try(self._in_turn(fresh), np.zeros(len(fresh), dtype=np.int64), now_ns)
+        self._preempted = False
+        new_rows = self._newly_pending(changes)
+        self._prune_queue()
+        if not len(self._unschedulable):
+            if len(new_rows):
+                self._schedule(self._order_new(new_rows), np.zeros(len(new_rows), dtype=np.int64), now_ns)
         else:
-            self._with_those_who_wait(fresh, changes, now_ns)
+            self._try_with_retries(new_rows, changes, now_ns)
         # A pod may have failed before a later binding, preemption or cleared nomination that helps it. Leaving those
         # changes unread retries it in the next round of this time step.
-        again = self._helped or (np.count_nonzero(self._waiting.social) and _gathers(self._state.changes(version)))
-        self._seen = version if again else self._state.version
+        rerun = self._preempted or (np.count_nonzero(self._unschedulable.needs_peers) and _changes_topology(self._state.changes(version)))
+        self._seen_version = version if rerun else self._state.version
 
     # -- selecting pods --------------------------------------------------------------
 
-    def _concern_nobody(self, changes: Iterable[Change], now_ns: int) -> bool:
-        verbs = {change.verb for change in changes}
-        if not len(self._waiting):
-            return verbs.isdisjoint(_COMES)
-        return verbs <= OF_CONTAINERS and now_ns < self._leftover_ns()
+    def _can_ignore(self, changes: Iterable[Change], now_ns: int) -> bool:
+        event_types = {change.verb for change in changes}
+        if not len(self._unschedulable):
+            return event_types.isdisjoint(_PENDING_EVENTS)
+        return event_types <= OF_CONTAINERS and now_ns < self._leftover_ns()
 
-    def _came(self, changes: Sequence[Change]) -> Ints:
+    def _newly_pending(self, changes: Sequence[Change]) -> Ints:
         """Return the pods that have become pending since the last run."""
-        came = [self._fresh, *(change.pod_rows for change in changes if change.verb in _COMES)]
-        self._fresh = _NO_ROWS
-        rows = np.concatenate(came) if len(came) > 1 else came[0]
-        return self._still_wait(rows) if len(rows) else rows
+        batches = [self._initial_rows, *(change.pod_rows for change in changes if change.verb in _PENDING_EVENTS)]
+        self._initial_rows = _NO_ROWS
+        rows = np.concatenate(batches) if len(batches) > 1 else batches[0]
+        return self._still_pending(rows) if len(rows) else rows
 
-    def _still_wait(self, rows: Ints) -> Ints:
+    def _still_pending(self, rows: Ints) -> Ints:
         """Return those of these pods that still need a node, without duplicates, in arrival order."""
         if len(rows) > 1:
             rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
-        return np.asarray(rows[self._needs_a_node(rows)])
+        return np.asarray(rows[self._needs_node(rows)])
 
-    def _needs_a_node(self, rows: Ints) -> Mask:
+    def _needs_node(self, rows: Ints) -> Mask:
         state = self._state
-        waits = state.pod_alive[rows] & (state.pod_phase[rows] == _PENDING) & (state.pod_node[rows] < 0)
-        return np.asarray(waits & (state.pod_leaving[rows] == 0))
+        pending = state.pod_alive[rows] & (state.pod_phase[rows] == _PENDING) & (state.pod_node[rows] < 0)
+        return np.asarray(pending & (state.pod_leaving[rows] == 0))
 
-    def _forget_those_who_need_no_node(self) -> None:
-        if len(self._waiting):
-            needs = self._needs_a_node(self._waiting.rows)
+    def _prune_queue(self) -> None:
+        if len(self._unschedulable):
+            needs = self._needs_node(self._unschedulable.rows)
             if np.count_nonzero(needs) < len(needs):
-                self._waiting.keep(needs)
+                self._unschedulable.keep(needs)
 
-    def _in_turn(self, fresh: Ints) -> Ints:
+    def _order_new(self, new_rows: Ints) -> Ints:
         """Order new pods by descending priority, then by arrival."""
-        self._sequence += len(fresh)
-        return fresh if len(fresh) == 1 else fresh[(-self._priority(fresh)).argsort(kind="stable")]
+        self._sequence += len(new_rows)
+        return new_rows if len(new_rows) == 1 else new_rows[(-self._priority(new_rows)).argsort(kind="stable")]
 
     def _priority(self, rows: Ints) -> Ints:
         return self._state.pod_priority[rows].astype(np.int64)
 
-    def _with_those_who_wait(self, fresh: Ints, changes: Sequence[Change], now_ns: int) -> None:
+    def _try_with_retries(self, new_rows: Ints, changes: Sequence[Change], now_ns: int) -> None:
         """Try the new pods, and the unschedulable pods that an event may help or that timed out."""
-        waiting = self._waiting
-        changed = self._changed(changes)
-        late = self._too_late(now_ns)
+        queue = self._unschedulable
+        changed = self._changed_nodes(changes)
+        timed_out = self._timed_out(now_ns)
         released = any(change.verb == "NOMINATED" and bool((change.node_rows < 0).any()) for change in changes)
-        back = late | (len(changed) > 0) | released | (_gathers(changes) & waiting.social)
-        if not np.count_nonzero(back):
-            if len(fresh):
-                self._try(self._in_turn(fresh), np.zeros(len(fresh), dtype=np.int64), now_ns)
+        retry = timed_out | (len(changed) > 0) | released | (_changes_topology(changes) & queue.needs_peers)
+        if not np.count_nonzero(retry):
+            if len(new_rows):
+                self._schedule(self._order_new(new_rows), np.zeros(len(new_rows), dtype=np.int64), now_ns)
             return
-        mine = np.arange(self._sequence, self._sequence + len(fresh))
-        self._sequence += len(fresh)
-        rows = np.concatenate([fresh, waiting.rows[back]])
-        sequence = np.concatenate([mine, waiting.sequence[back]])
-        refusals = np.concatenate([np.zeros(len(fresh), dtype=np.int64), waiting.refusals[back]])
-        window = np.concatenate([np.full(len(fresh), -1), self._backs_off(back, now_ns)])
-        may_fit = late[back] | released | self._may_fit(back, changed) | self._lets_others_in(changes)
-        ask = np.concatenate([np.ones(len(fresh), dtype=np.bool_), may_fit])
-        waiting.keep(~back)
+        new_sequence = np.arange(self._sequence, self._sequence + len(new_rows))
+        self._sequence += len(new_rows)
+        rows = np.concatenate([new_rows, queue.rows[retry]])
+        sequence = np.concatenate([new_sequence, queue.sequence[retry]])
+        failures = np.concatenate([np.zeros(len(new_rows), dtype=np.int64), queue.failures[retry]])
+        window = np.concatenate([np.full(len(new_rows), -1), self._backoff_window(retry, now_ns)])
+        may_fit = timed_out[retry] | released | self._may_fit(retry, changed) | self._anti_affinity_left(changes)
+        eligible = np.concatenate([np.ones(len(new_rows), dtype=np.bool_), may_fit])
+        queue.keep(~retry)
         order = np.lexsort((sequence, -self._priority(rows), window))
-        self._try(rows[order], refusals[order], now_ns, ask[order])
+        self._schedule(rows[order], failures[order], now_ns, eligible[order])
 
-    def _changed(self, changes: Iterable[Change]) -> Ints:
+    def _changed_nodes(self, changes: Iterable[Change]) -> Ints:
         """Return the nodes that were added or changed, or on which a pod released resources or was updated."""
-        found = [change.node_rows for change in changes if change.verb in _FREES or change.verb in _NODES]
+        node_rows = [change.node_rows for change in changes if change.verb in _RELEASE_EVENTS or change.verb in _NODE_EVENTS]
         updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
-        found += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
-        return np.array([*{node for nodes in found for node in nodes.tolist()} - {-1}], dtype=np.int64)
+        node_rows += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
+        return np.array([*{node for nodes in node_rows for node in nodes.tolist()} - {-1}], dtype=np.int64)
 
-    def _lets_others_in(self, changes: Iterable[Change]) -> bool:
+    def _anti_affinity_left(self, changes: Iterable[Change]) -> bool:
         """Return whether a pod with anti-affinity has left, which can open nodes other than its own."""
-        gone = np.concatenate([_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _FREES)])
+        departed = np.concatenate([_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _RELEASE_EVENTS)])
         # Most pods have no inter-pod constraints, and this check is cheap.
-        gone = gone[~self._state.plain(gone)]
-        if not len(gone):
+        departed = departed[~self._state.plain(departed)]
+        if not len(departed):
             return False
-        specs = self._state.pod_columns(gone).specs
+        specs = self._state.pod_columns(departed).specs
         return any(specs.values[code].anti_affinity for code in np.unique(specs.codes).tolist())
 
-    def _may_fit(self, back: Mask, changed: Ints) -> Mask:
+    def _may_fit(self, retry: Mask, changed: Ints) -> Mask:
         """Return which retried pods, bool[n], fit on a changed node or depend on more than capacity."""
-        state, waiting = self._state, self._waiting
+        state, queue = self._state, self._unschedulable
         free = state.allocatable[:, changed] - state.requested[:, changed]
-        request = state.pod_request[waiting.rows[back]]
+        request = state.pod_request[queue.rows[retry]]
         fits = np.zeros(len(request), dtype=np.bool_)
         # Work in blocks: a thousand changed nodes times all unschedulable pods would need a large array.
-        for first in range(0, len(changed), _BLOCK):
-            part = free[:, first : first + _BLOCK]
+        for first in range(0, len(changed), _NODE_BLOCK):
+            part = free[:, first : first + _NODE_BLOCK]
             fits |= ((request[:, :, None] <= part) | (request[:, :, None] == 0)).all(axis=1).any(axis=1)
-        return np.asarray(fits | ~waiting.plain[back])
+        return np.asarray(fits | ~queue.capacity_only[retry])
 
-    def _backs_off(self, back: Mask, now_ns: int) -> Ints:
+    def _backoff_window(self, retry: Mask, now_ns: int) -> Ints:
         """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended in an earlier one."""
-        refusals = self._waiting.refusals[back]
-        window = (self._waiting.since_ns[back] + self._spans.take(refusals, mode="clip")) // WINDOW_NS
-        over = (window < now_ns // WINDOW_NS) | (self._backoff.max_ns == 0)
-        return np.where(over, -1, window)
+        failures = self._unschedulable.failures[retry]
+        window = (self._unschedulable.since_ns[retry] + self._backoff_ns.take(failures, mode="clip")) // WINDOW_NS
+        expired = (window < now_ns // WINDOW_NS) | (self._backoff.max_ns == 0)
+        return np.where(expired, -1, window)
 
-    def _too_late(self, now_ns: int) -> Mask:
-        tick = now_ns - now_ns % LEFTOVER_EVERY_NS
-        return np.asarray(tick - self._waiting.since_ns > LEFTOVER_AFTER_NS)
+    def _timed_out(self, now_ns: int) -> Mask:
+        tick = now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS
+        return np.asarray(tick - self._unschedulable.since_ns > MAX_UNSCHEDULABLE_NS)
 
     def _leftover_ns(self) -> int:
-        past = self._waiting.since_ns.item(0) + LEFTOVER_AFTER_NS
-        return (past // LEFTOVER_EVERY_NS + 1) * LEFTOVER_EVERY_NS
+        past = self._unschedulable.since_ns.item(0) + MAX_UNSCHEDULABLE_NS
+        return (past // UNSCHEDULABLE_FLUSH_NS + 1) * UNSCHEDULABLE_FLUSH_NS
 
     # -- attempts ----------------------------------------------------------------------
 
-    def _try(self, rows: Ints, refusals: Ints, now_ns: int, ask: Mask | None = None) -> None:
+    def _schedule(self, rows: Ints, failures: Ints, now_ns: int, eligible: Mask | None = None) -> None:
         """Place pods in order. `eligible`, bool[n], marks those that may fit; by default all."""
-        self._tried += len(rows)
-        done, many = 0, len(rows)
+        self._attempts += len(rows)
+        done, batch_size = 0, len(rows)
         while done < len(rows):
-            part = slice(done, done + many)
-            settled = self._try_some(rows[part], refusals[part], now_ns, None if ask is None else ask[part])
+            part = slice(done, done + batch_size)
+            handled = self._schedule_batch(rows[part], failures[part], now_ns, None if eligible is None else eligible[part])
             # Adapt the batch size, so that little work is discarded when preemption keeps cutting batches short.
-            done, many = done + settled, 2 * settled
+            done, batch_size = done + handled, 2 * handled
 
-    def _try_some(self, rows: Ints, refusals: Ints, now_ns: int, ask: Mask | None) -> int:
+    def _schedule_batch(self, rows: Ints, failures: Ints, now_ns: int, eligible: Mask | None) -> int:
         """Place pods until a preemption changes the state, and return the number of pods that were handled."""
-        if ask is None:
+        if eligible is None:
             nodes = self._placer.place(rows)
         else:
             nodes = np.full(len(rows), -1, dtype=np.int64)
-            if np.count_nonzero(ask):
-                nodes[ask] = self._placer.place(rows[ask])
+            if np.count_nonzero(eligible):
+                nodes[eligible] = self._placer.place(rows[eligible])
         placed = nodes >= 0
         if np.count_nonzero(placed) == len(rows):
             self._bind(rows, nodes)
             return len(rows)
         first = 0
-        for stop in self._turns(rows, placed):
-            here = slice(first, stop)
-            if self._settle(rows[here], nodes[here], refusals[here], now_ns) and stop < len(rows):
+        for stop in self._split_points(rows, placed):
+            segment = slice(first, stop)
+            if self._commit(rows[segment], nodes[segment], failures[segment], now_ns) and stop < len(rows):
                 self._placer.forget(rows[stop:][placed[stop:]])
                 return stop
             first = stop
@@ -383,54 +383,54 @@ class SchedulingController:
         devices = None if self._chooser is None else self._chooser.devices(rows)
         self._state.bind(rows, nodes, devices=devices, force=self._force)
 
-    def _turns(self, rows: Ints, placed: Mask) -> list[int]:
+    def _split_points(self, rows: Ints, placed: Mask) -> list[int]:
         """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
-        helped = self.helped_by_others_going(rows) & ~placed
-        if not np.count_nonzero(helped):
+        may_preempt = self.may_preempt(rows) & ~placed
+        if not np.count_nonzero(may_preempt):
             return [len(rows)]
-        refused, got_one = np.flatnonzero(helped), np.append(np.flatnonzero(placed), len(rows))
-        turns: list[int] = np.unique(np.append(got_one[np.searchsorted(got_one, refused)], len(rows))).tolist()
-        return turns
+        preemptors, placed_indices = np.flatnonzero(may_preempt), np.append(np.flatnonzero(placed), len(rows))
+        splits: list[int] = np.unique(np.append(placed_indices[np.searchsorted(placed_indices, preemptors)], len(rows))).tolist()
+        return splits
 
-    def _settle(self, rows: Ints, nodes: Ints, refusals: Ints, now_ns: int) -> bool:
+    def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:
         """Bind the placed pods and requeue the others. Return whether preemption changed the state."""
         placed = nodes >= 0
         if np.count_nonzero(placed):
             self._bind(rows[placed], nodes[placed])
         if np.count_nonzero(placed) == len(rows):
             return False
-        self._wait(rows[~placed], refusals[~placed] + 1, now_ns)
+        self._requeue(rows[~placed], failures[~placed] + 1, now_ns)
         if self.preempt is None:
             return False
         version = self._state.version
         self.preempt(rows[~placed], now_ns)
-        helped = self._state.version != version
-        self._helped |= helped
-        return helped
+        preempted = self._state.version != version
+        self._preempted |= preempted
+        return preempted
 
-    def _wait(self, rows: Ints, refusals: Ints, now_ns: int) -> None:
-        new = rows[refusals == 1]
+    def _requeue(self, rows: Ints, failures: Ints, now_ns: int) -> None:
+        new = rows[failures == 1]
         if len(new):
-            self._tell_refused(new, now_ns)
+            self._emit_failed(new, now_ns)
         sequence = np.arange(self._sequence, self._sequence + len(rows))
         self._sequence += len(rows)
-        plain = self._state.plain(rows)
-        social = np.full(len(rows), not self._by_room)
-        if not plain.all():
-            specs = self._state.pod_columns(rows[~plain]).specs
-            social[~plain] |= np.array([_is_social(spec) for spec in (*specs.values, None)])[specs.codes]
-        self._waiting.add(rows, sequence, refusals, now_ns, plain & self._by_room, social)
+        capacity_only = self._state.plain(rows)
+        needs_peers = np.full(len(rows), not self._capacity_only)
+        if not capacity_only.all():
+            specs = self._state.pod_columns(rows[~capacity_only]).specs
+            needs_peers[~capacity_only] |= np.array([_needs_peers(spec) for spec in (*specs.values, None)])[specs.codes]
+        self._unschedulable.add(rows, sequence, failures, now_ns, capacity_only & self._capacity_only, needs_peers)
 
-    def _tell_refused(self, rows: Ints, at_ns: int | Ints) -> None:
+    def _emit_failed(self, rows: Ints, at_ns: int | Ints) -> None:
         self._sink.emit(
             "events", time_ns=at_ns, controller=self.name, event="FailedScheduling", pod_row=rows, node_row=-1,
             detail="no node fits",
         )  # fmt: skip
 
 
-def _gathers(changes: Iterable[Change]) -> bool:
-    return any(change.verb in _GATHERS for change in changes)
+def _changes_topology(changes: Iterable[Change]) -> bool:
+    return any(change.verb in _TOPOLOGY_EVENTS for change in changes)
 
 
-def _is_social(spec: PodSpec | None) -> bool:
-    return spec is not None and bool(spec.affinity or any(one.hard for one in spec.spread))
+def _needs_peers(spec: PodSpec | None) -> bool:
+    return spec is not None and bool(spec.affinity or any(constraint.hard for constraint in spec.spread))

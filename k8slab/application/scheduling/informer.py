@@ -25,31 +25,31 @@ from k8slab.domain.scheduling.queueing import (
     pod_info,
 )
 
-_ENDS_A_PROMISE: Final = ("BOUND", "FINISHED", "POD_REMOVED")
+_CLEARS_NOMINATION: Final = ("BOUND", "FINISHED", "POD_REMOVED")
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 
 
 @dataclass(frozen=True, eq=False)
-class _NodesTold:
+class _NodeCache:
     """A copy of the nodes as last reported to the queue. `unattributed` is int64[R, N]."""
 
     columns: NodeColumns
-    foreign: Ints
+    unattributed: Ints
 
     @classmethod
-    def of(cls, state: ClusterStatePort) -> _NodesTold:
-        now = state.node_columns()
-        kept = replace(
-            now,
-            allocatable=now.allocatable.copy(),
-            alive=now.alive.copy(),
-            state=now.state.copy(),
-            taints=Codes(now.taints.codes.copy(), now.taints.values),
-            labels={key: Codes(column.codes.copy(), column.values) for key, column in now.labels.items()},
+    def from_state(cls, state: ClusterStatePort) -> _NodeCache:
+        current = state.node_columns()
+        copied = replace(
+            current,
+            allocatable=current.allocatable.copy(),
+            alive=current.alive.copy(),
+            state=current.state.copy(),
+            taints=Codes(current.taints.codes.copy(), current.taints.values),
+            labels={key: Codes(column.codes.copy(), column.values) for key, column in current.labels.items()},
             bound=None,
             nominated=None,
         )
-        return cls(kept, state.foreign.copy())
+        return cls(copied, state.foreign.copy())
 
     def has(self, node_row: int) -> bool:
         return node_row < len(self.columns) and bool(self.columns.alive[node_row])
@@ -66,73 +66,73 @@ class Informer:
     """
 
     def __init__(self, state: ClusterStatePort, queue: SchedulingQueuePort) -> None:
-        self.waiting: dict[int, PodInfo] = {}
-        self.promised: dict[int, int] = {}
+        self.pending: dict[int, PodInfo] = {}
+        self.nominated: dict[int, int] = {}
         self._state = state
         self._queue = queue
         self._bound: dict[int, PodInfo] = {}
-        self._nodes: _NodesTold | None = None
-        self._read = 0
-        self._own = 0
+        self._nodes: _NodeCache | None = None
+        self._read_version = 0
+        self._own_changes = 0
 
     def catch_up(self) -> tuple[bool, list[PodInfo]]:
         """Report the changes since the last call. Return whether there were any, and the newly pending pods."""
-        changes = self._state.changes(self._read)
-        self._read += len(changes)
-        news, self._own = changes[self._own :], 0
-        if not news:
+        changes = self._state.changes(self._read_version)
+        self._read_version += len(changes)
+        unread, self._own_changes = changes[self._own_changes :], 0
+        if not unread:
             return False, []
-        self._note_promises(news)
-        pods = self._pods_now(_touched(news, "pods"))
-        node_events = list(self._node_events(_touched(news, "nodes")))
+        self._track_nominations(unread)
+        pods = self._current_pods(_affected_rows(unread, "pods"))
+        node_events = list(self._node_events(_affected_rows(unread, "nodes")))
         pod_events = [event for row, pod in pods.items() for event in self._pod_events(row, pod)]
         # Newly pending pods are added last, because these events precede them.
         for row, pod in pods.items():
-            self._note(row, pod)
-        if self.waiting:
+            self._update_cache(row, pod)
+        if self.pending:
             for event in (*node_events, *pod_events):
                 self._queue.move_on(event)
         return True, [self._add(row, pod) for row, pod in pods.items() if self._is_new(row, pod)]
 
-    def bound(self, pod: PodInfo, node_row: int) -> None:
+    def record_binding(self, pod: PodInfo, node_row: int) -> None:
         """Record the scheduler's own binding of a popped pod. It must be the journal's next unread entry."""
-        self._own += 1
-        del self.waiting[pod.row]
-        self.promised.pop(pod.row, None)
+        self._own_changes += 1
+        del self.pending[pod.row]
+        self.nominated.pop(pod.row, None)
         self._bound[pod.row] = placed = replace(pod, node=self._state.node_names[node_row], nominated="")
         self._queue.done(pod)
-        if self.waiting:
+        if self.pending:
             self._queue.move_on(PodAdded(placed))
 
     # -- pods --------------------------------------------------------------------
 
-    def _note_promises(self, news: Sequence[Change]) -> None:
-        for change in news:
+    def _track_nominations(self, unread: Sequence[Change]) -> None:
+        for change in unread:
             if change.verb == "NOMINATED":
-                self.promised.update(zip(change.pod_rows.tolist(), change.node_rows.tolist(), strict=True))
-            elif change.verb in _ENDS_A_PROMISE and self.promised:
+                self.nominated.update(zip(change.pod_rows.tolist(), change.node_rows.tolist(), strict=True))
+            elif change.verb in _CLEARS_NOMINATION and self.nominated:
                 for row in change.pod_rows.tolist():
-                    self.promised.pop(row, None)
+                    self.nominated.pop(row, None)
 
-    def _pods_now(self, rows: list[int]) -> dict[int, PodInfo | None]:
+    def _current_pods(self, rows: list[int]) -> dict[int, PodInfo | None]:
         """Return the current version of these pods; None for a pod that is neither pending nor bound."""
-        state, at = self._state, np.array(rows, dtype=np.int64)
-        columns, names = state.pod_columns(at), state.node_names
-        alive, node_rows = state.pod_alive[at], state.pod_node[at].tolist()
-        waits = alive & (state.pod_phase[at] == _PENDING) & (columns.leaving == 0)
-        found: dict[int, PodInfo | None] = {}
+        state, pod_rows = self._state, np.array(rows, dtype=np.int64)
+        columns, names = state.pod_columns(pod_rows), state.node_names
+        alive, node_rows = state.pod_alive[pod_rows], state.pod_node[pod_rows].tolist()
+        pending = alive & (state.pod_phase[pod_rows] == _PENDING) & (columns.leaving == 0)
+        pods: dict[int, PodInfo | None] = {}
         for index, (row, node_row) in enumerate(zip(rows, node_rows, strict=True)):
             if node_row >= 0:
-                found[row] = pod_info(columns, index, node=names[node_row])
-            elif waits[index]:
-                promised = self.promised.get(row, -1)
-                found[row] = pod_info(columns, index, nominated=names[promised] if promised >= 0 else "")
+                pods[row] = pod_info(columns, index, node=names[node_row])
+            elif pending[index]:
+                nominated = self.nominated.get(row, -1)
+                pods[row] = pod_info(columns, index, nominated=names[nominated] if nominated >= 0 else "")
             else:
-                found[row] = None
-        return found
+                pods[row] = None
+        return pods
 
-    def _pod_events(self, row: int, now: PodInfo | None) -> Iterator[Event]:
-        before, after = self._bound.get(row), now if now is not None and now.node else None
+    def _pod_events(self, row: int, current: PodInfo | None) -> Iterator[Event]:
+        before, after = self._bound.get(row), current if current is not None and current.node else None
         if before is not None and after is not None and before.node == after.node:
             if before != after:
                 yield PodUpdated(before, after)
@@ -142,27 +142,27 @@ class Informer:
         if after is not None:
             yield PodAdded(after)
 
-    def _note(self, row: int, now: PodInfo | None) -> None:
+    def _update_cache(self, row: int, current: PodInfo | None) -> None:
         """Cache a pod's current version, and notify the queue if a pending pod changed or is no longer pending."""
         self._bound.pop(row, None)
-        if now is not None and now.node:
-            self._bound[row] = now
-        before = self.waiting.get(row)
+        if current is not None and current.node:
+            self._bound[row] = current
+        before = self.pending.get(row)
         if before is None:
             return
-        if now is None or now.node or now.key != before.key:
-            del self.waiting[row]
+        if current is None or current.node or current.key != before.key:
+            del self.pending[row]
             self._queue.delete(before)
-        elif now != before:
-            self.waiting[row] = now
-            self._queue.update(now)
+        elif current != before:
+            self.pending[row] = current
+            self._queue.update(current)
 
-    def _is_new(self, row: int, now: PodInfo | None) -> bool:
-        return now is not None and not now.node and row not in self.waiting
+    def _is_new(self, row: int, current: PodInfo | None) -> bool:
+        return current is not None and not current.node and row not in self.pending
 
     def _add(self, row: int, pod: PodInfo | None) -> PodInfo:
         assert pod is not None, f"pod row {row} does not exist and cannot be queued"
-        self.waiting[row] = pod
+        self.pending[row] = pod
         self._queue.add(pod)
         return pod
 
@@ -171,34 +171,34 @@ class Informer:
     def _node_events(self, rows: list[int]) -> Iterator[Event]:
         if not rows:
             return
-        before, now = self._nodes, _NodesTold.of(self._state)
-        self._nodes = now
-        if before is None or not self.waiting:
+        before, current = self._nodes, _NodeCache.from_state(self._state)
+        self._nodes = current
+        if before is None or not self.pending:
             return
         for row in rows:
-            if before.has(row) and now.has(row):
-                yield from self._node_changes(row, before, now)
-            elif now.has(row):
-                yield NodeAdded(node_info(now.columns, row))
+            if before.has(row) and current.has(row):
+                yield from self._node_changes(row, before, current)
+            elif current.has(row):
+                yield NodeAdded(node_info(current.columns, row))
             elif before.has(row):
                 yield NodeDeleted(node_info(before.columns, row))
 
-    def _node_changes(self, row: int, before: _NodesTold, now: _NodesTold) -> Iterator[Event]:
-        was, is_now = node_info(before.columns, row), node_info(now.columns, row)
-        if was != is_now:
-            yield NodeUpdated(was, is_now)
-        freed = np.maximum(before.foreign[:, row] - now.foreign[:, row], 0)
+    def _node_changes(self, row: int, before: _NodeCache, current: _NodeCache) -> Iterator[Event]:
+        old, new = node_info(before.columns, row), node_info(current.columns, row)
+        if old != new:
+            yield NodeUpdated(old, new)
+        freed = np.maximum(before.unattributed[:, row] - current.unattributed[:, row], 0)
         if freed.any():
             # A drop in unattributed usage is reported as the deletion of an anonymous pod.
-            amounts = dict(zip(now.columns.schema.names, freed.tolist(), strict=True))
-            yield PodDeleted(PodInfo("", "", requests=amounts, node=is_now.name))
+            amounts = dict(zip(current.columns.schema.names, freed.tolist(), strict=True))
+            yield PodDeleted(PodInfo("", "", requests=amounts, node=new.name))
 
 
-def _touched(news: Sequence[Change], what: str) -> list[int]:
+def _affected_rows(unread: Sequence[Change], kind: str) -> list[int]:
     """Return the rows of the "pods" or "nodes" that the changes affect, in order of first appearance."""
-    about_pods = [change for change in news if change.pod_rows[0] >= 0]
-    if what == "pods":
+    about_pods = [change for change in unread if change.pod_rows[0] >= 0]
+    if kind == "pods":
         parts = [change.pod_rows for change in about_pods]
     else:
-        parts = [change.node_rows for change in news if change.pod_rows[0] < 0]
+        parts = [change.node_rows for change in unread if change.pod_rows[0] < 0]
     return list(dict.fromkeys(np.concatenate(parts).tolist())) if parts else []

@@ -24,7 +24,7 @@ class LivePreemption:
         self._preemptor = preemptor
         self._clock = clock
 
-    def help(self, pod: Pod) -> None:
+    def preempt_for(self, pod: Pod) -> None:
         """Preempt for a stored pod that is unschedulable."""
         row = self._state.pod_row(pod.pod_id)
         if row >= 0:
@@ -36,11 +36,11 @@ class LivePreemption:
         If so, `store` is called before they are evicted, so that the pod exists and can be nominated.
         """
         now_ns = self._clock.now()
-        found = self._preemptor.find(pod, now_ns)
-        if found is None:
+        selection = self._preemptor.find(pod, now_ns)
+        if selection is None:
             return False
         store()
-        self._preemptor.act(self._state.pod_row(pod.names[0]), found, now_ns)
+        self._preemptor.act(self._state.pod_row(pod.names[0]), selection, now_ns)
         return True
 
     def prepare_compaction(self, rows: RowMap) -> None:

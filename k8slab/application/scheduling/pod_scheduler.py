@@ -17,7 +17,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.plugins import Decision, NodeResourcesFit, NodeUnschedulable, TaintToleration
 from k8slab.policies.results import Evaluation
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.application.scheduling.live_preemption import LivePreemption
@@ -125,7 +125,7 @@ class PodScheduler:
         """
         with self._ledger.lock:
             stored = self._ledger.pods.get_pod(pod.pod_id)
-            if stored is not None and stored.phase is PodPhase.RUNNING and self._charged(stored):
+            if stored is not None and stored.phase is PodPhase.RUNNING and self._is_charged(stored):
                 pod.node_id, pod.phase = stored.node_id, stored.phase
                 return True
             if self._place(pod, stored):
@@ -149,7 +149,7 @@ class PodScheduler:
             None if no node is feasible.
         """
         with self._ledger.lock:
-            chosen, _ = self._chosen(pod, self._ledger.pods.get_pod(pod.pod_id))
+            chosen, _ = self._choose_node(pod, self._ledger.pods.get_pod(pod.pod_id))
             return None if chosen is None else self._ledger.nodes.get_node(chosen)
 
     def explain(self, pod: Pod) -> str:
@@ -166,7 +166,7 @@ class PodScheduler:
             For example "0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu."
         """
         with self._ledger.lock:
-            return self._judge(self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))).message()
+            return self._evaluate(self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))).message()
 
     def schedule_pending(self) -> int:
         """Try to place every stored pending pod, highest priority first.
@@ -179,62 +179,62 @@ class PodScheduler:
             The number of pods that were placed.
         """
         with self._ledger.lock:
-            self._ledger.settle()
+            self._ledger.release_succeeded()
             state = state_of(self._ledger.pods)
             if state is not None and not len(state.pending_rows()):
                 # An idle cluster usually has no pending pods, and building a Pod for every row would dominate the cost.
                 return 0
             placed = 0
-            for pod in waiting(self._ledger.pods.list_pods()):
+            for pod in pending_by_priority(self._ledger.pods.list_pods()):
                 if self._place(pod, pod):
                     placed += 1
                 elif self.preemption is not None:
                     # Preempt immediately, so that the lower-priority pods that follow respect the nomination.
-                    self.preemption.help(pod)
+                    self.preemption.preempt_for(pod)
             return placed
 
     def _place(self, pod: Pod, stored: Pod | None) -> bool:
-        chosen, self._search_start = self._chosen(pod, stored)
+        chosen, self._search_start = self._choose_node(pod, stored)
         if chosen is None:
             return False
         self._ledger.assign(pod, chosen)
         self._placed += 1
         return True
 
-    def _chosen(self, pod: Pod, stored: Pod | None) -> tuple[str | None, int]:
+    def _choose_node(self, pod: Pod, stored: Pod | None) -> tuple[str | None, int]:
         """Return the name of the chosen node, or None, and the start of a sampling policy's next search."""
         snapshot = self._snapshot(pod, stored)
-        judged = self._judge(snapshot)
-        return None if judged.chosen < 0 else snapshot.nodes.names[judged.chosen], judged.next_start
+        evaluation = self._evaluate(snapshot)
+        return None if evaluation.chosen < 0 else snapshot.nodes.names[evaluation.chosen], evaluation.next_start
 
-    def _judge(self, snapshot: Snapshot) -> Evaluation:
+    def _evaluate(self, snapshot: SchedulingSnapshot) -> Evaluation:
         snapshot.search_start = self._search_start
         return self._policy.judge(snapshot, 0, seed=self._seed)
 
-    def _snapshot(self, pod: Pod, stored: Pod | None) -> Snapshot:
+    def _snapshot(self, pod: Pod, stored: Pod | None) -> SchedulingSnapshot:
         """Return a snapshot of the nodes without the pod that is being placed."""
         nodes = self._ledger.nodes
         state = state_of(nodes)
         columns = node_columns_of(nodes.list_nodes()) if state is None else state.node_columns()
         pods = pod_columns_of([pod], columns.schema, first_row=self._placed)
-        if stored is None or not self._charged(stored):
+        if stored is None or not self._is_charged(stored):
             return self._policy.snapshot(columns, pods)
-        known = -1 if columns.bound is None else columns.bound().pods.names.row(stored.pod_id)
-        if known >= 0:
+        bound_row = -1 if columns.bound is None else columns.bound().pods.names.row(stored.pod_id)
+        if bound_row >= 0:
             # The pod must count neither in its node's usage nor for other pods' affinity and anti-affinity.
             snapshot = self._policy.snapshot(columns, pods)
-            snapshot.evict(known)
+            snapshot.evict(bound_row)
             return snapshot
         requested = columns.requested.copy()
         requested[:, columns.names.row(stored.node_id)] -= columns.schema.vector(request_of(stored))
         return self._policy.snapshot(replace(columns, requested=np.maximum(requested, 0)), pods)
 
-    def _charged(self, stored: Pod) -> bool:
+    def _is_charged(self, stored: Pod) -> bool:
         node = self._ledger.nodes.get_node(stored.node_id) if stored.node_id else None
         return node is not None and stored.pod_id in node.pods
 
 
-def waiting(pods: Iterable[Pod]) -> list[Pod]:
+def pending_by_priority(pods: Iterable[Pod]) -> list[Pod]:
     """Return the pending pods without a node, by descending priority and then in the given order."""
     pending = [pod for pod in pods if pod.phase is PodPhase.PENDING and not pod.node_id]
     return sorted(pending, key=lambda pod: -pod.priority)

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import TimePort
 from k8slab.domain.scheduling.queueing import Backoff, Event, Hints, PodInfo, PodQueue, QueuedPodInfo
-from k8slab.domain.scheduling.queueing.queue import LEFTOVER_AFTER_NS, Place
+from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS, SubQueue
 
 if TYPE_CHECKING:
     import pandas as pd
 
-_SHOWN = 20
+_MAX_HTML_ROWS = 20
 
 
 class SchedulingQueue:
@@ -61,7 +61,7 @@ class SchedulingQueue:
         clock: TimePort,
         backoff: Backoff | None = None,
         hints: Hints | None = None,
-        leftover_ns: int = LEFTOVER_AFTER_NS,
+        leftover_ns: int = MAX_UNSCHEDULABLE_NS,
     ) -> None:
         self._clock = clock
         self._lock = threading.Lock()
@@ -121,7 +121,7 @@ class SchedulingQueue:
         with self._lock:
             self._queue.done(pod)
 
-    def requeue_unschedulable(self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = ()) -> Place:
+    def requeue_unschedulable(self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = ()) -> SubQueue:
         """Requeue a popped pod that plugins rejected.
 
         Parameters
@@ -148,7 +148,7 @@ class SchedulingQueue:
         with self._lock:
             return self._queue.requeue_unschedulable(pod, rejected_by, pending, now_ns=self._clock.now())
 
-    def requeue_error(self, pod: PodInfo) -> Place:
+    def requeue_error(self, pod: PodInfo) -> SubQueue:
         """Requeue a popped pod with backoff, after an error or because there were no nodes.
 
         Parameters
@@ -169,7 +169,7 @@ class SchedulingQueue:
         with self._lock:
             return self._queue.requeue_error(pod, self._clock.now())
 
-    def update(self, pod: PodInfo) -> Place:
+    def update(self, pod: PodInfo) -> SubQueue:
         """Replace a pending pod with its new version. An unknown pod is added.
 
         Parameters
@@ -287,7 +287,7 @@ class SchedulingQueue:
         with self._lock:
             return len(self._queue)
 
-    def counts(self) -> dict[Place, int]:
+    def counts(self) -> dict[SubQueue, int]:
         """Count the pods in each sub-queue.
 
         Returns
@@ -339,41 +339,41 @@ class SchedulingQueue:
 
         pods = self.pods()
         columns = {
-            "pod": [one.pod.name for one in pods],
-            "namespace": [one.pod.namespace for one in pods],
-            "queue": [one.queue for one in pods],
-            "attempts": [one.attempts for one in pods],
-            "priority": [one.pod.priority for one in pods],
-            "since_ns": [one.since_ns for one in pods],
-            "next_try_ns": [one.next_try_ns for one in pods],
-            "rejected_by": [", ".join(one.rejected_by) for one in pods],
+            "pod": [entry.pod.name for entry in pods],
+            "namespace": [entry.pod.namespace for entry in pods],
+            "queue": [entry.queue for entry in pods],
+            "attempts": [entry.attempts for entry in pods],
+            "priority": [entry.pod.priority for entry in pods],
+            "since_ns": [entry.since_ns for entry in pods],
+            "next_try_ns": [entry.next_try_ns for entry in pods],
+            "rejected_by": [", ".join(entry.rejected_by) for entry in pods],
         }
         numbers = ("attempts", "priority", "since_ns", "next_try_ns")
         return pd.DataFrame(columns).astype({name: "int64" if name in numbers else "object" for name in columns})
 
     def __repr__(self) -> str:
-        return f"<SchedulingQueue: {_told(self.counts())}>"
+        return f"<SchedulingQueue: {_format_counts(self.counts())}>"
 
     def _repr_html_(self) -> str:
         pods = self.pods()
         now_ns = self._clock.now()
-        blockers = Counter(plugin for one in pods for plugin in one.rejected_by)
-        told = "".join(f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in blockers.most_common())
-        rows = "".join(_row(one, now_ns) for one in pods[:_SHOWN])
-        more = f"<p>and {len(pods) - _SHOWN:,} more</p>" if len(pods) > _SHOWN else ""
+        rejections = Counter(plugin for entry in pods for plugin in entry.rejected_by)
+        items = "".join(f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in rejections.most_common())
+        rows = "".join(_html_row(entry, now_ns) for entry in pods[:_MAX_HTML_ROWS])
+        more = f"<p>and {len(pods) - _MAX_HTML_ROWS:,} more</p>" if len(pods) > _MAX_HTML_ROWS else ""
         head = "".join(f"<th>{name}</th>" for name in ("pod", "queue", "priority", "attempts", "queued", "rejected by"))
         return (
-            f"<div><b>Scheduling queue</b>: {escape(_told(self.counts()))}<ul>{told}</ul>"
+            f"<div><b>Scheduling queue</b>: {escape(_format_counts(self.counts()))}<ul>{items}</ul>"
             f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>{more}</div>"
         )
 
 
-def _told(counts: dict[Place, int]) -> str:
+def _format_counts(counts: dict[SubQueue, int]) -> str:
     return ", ".join(f"{count:,} {place}" for place, count in counts.items() if count) or "empty"
 
 
-def _row(one: QueuedPodInfo, now_ns: int) -> str:
-    waits = f"{(now_ns - one.since_ns) / SECOND_NS:,.1f} s"
-    name = f"{one.pod.namespace}/{one.pod.name}"
-    cells = (name, one.queue, str(one.pod.priority), str(one.attempts), waits, ", ".join(one.rejected_by))
+def _html_row(entry: QueuedPodInfo, now_ns: int) -> str:
+    queued_for = f"{(now_ns - entry.since_ns) / SECOND_NS:,.1f} s"
+    name = f"{entry.pod.namespace}/{entry.pod.name}"
+    cells = (name, entry.queue, str(entry.pod.priority), str(entry.attempts), queued_for, ", ".join(entry.rejected_by))
     return "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import numpy as np
 
 from k8slab.application.scheduling.informer import Informer
-from k8slab.application.scheduling.preemptor import less_important
+from k8slab.application.scheduling.preemptor import lower_priority_nominees
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, Codes
 from k8slab.domain.instants import SECOND_NS
@@ -19,11 +19,11 @@ from k8slab.domain.ports import ClockPort, ClusterStatePort, SchedulingQueuePort
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.errors import K8slabError
 from k8slab.policies import Policy, as_policy
-from k8slab.policies.hints import hints_of
+from k8slab.policies.hints import queueing_hints
 from k8slab.policies.plugins import SchedulingGates
 from k8slab.policies.preemption import Preemption
 from k8slab.policies.results import Evaluation
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_seed
 
 if TYPE_CHECKING:
@@ -33,8 +33,8 @@ Outcome = Literal["bound", "unschedulable", "preempting", "error", "gated"]
 OUTCOMES: Final[tuple[Outcome, ...]] = ("bound", "unschedulable", "preempting", "error", "gated")
 _PREEMPTED: Final = LEAVING.index("preempted")
 # The maximum number of pods that share a snapshot, which needs counters for each of their selector classes.
-_SHARED: Final = 1024
-_SHOWN: Final = 20
+_MAX_SHARED_PODS: Final = 1024
+_MAX_HTML_ROWS: Final = 20
 
 
 class Attempt(NamedTuple):
@@ -69,14 +69,14 @@ class Attempt(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class _Shared:
+class _SharedSnapshot:
     """A snapshot that serves several pods, for as long as their own bindings are the only changes.
 
     indices : each pod's index in the snapshot, by pod row
     """
 
-    snapshot: Snapshot
-    places: dict[int, int]
+    snapshot: SchedulingSnapshot
+    indices: dict[int, int]
 
 
 class QueuedScheduler:
@@ -134,9 +134,9 @@ class QueuedScheduler:
         self._clock = clock
         self._seed = check_seed(seed)
         self._evict = state.remove_pods if evict is None else evict
-        queue.heed(hints_of(self._policy, lambda: state.objects))
+        queue.heed(queueing_hints(self._policy, lambda: state.objects))
         self._informer = Informer(state, queue)
-        self._shared: _Shared | None = None
+        self._shared: _SharedSnapshot | None = None
         self._search_start = 0
         self._served = 0
         self._served_last = 0
@@ -147,13 +147,13 @@ class QueuedScheduler:
     def catch_up(self) -> None:
         """Report the cluster's changes since the last call to the queue. Each attempt does this first."""
         with self._state.lock:
-            happened, came = self._informer.catch_up()
-            if happened:
+            changed, added = self._informer.catch_up()
+            if changed:
                 self._forget_snapshot()
             gates = SchedulingGates()
-            for pod in came:
+            for pod in added:
                 if pod.spec.gates:
-                    self._attempts.append(self._told(pod, "gated", message=gates.holds(pod.spec)))
+                    self._attempts.append(self._make_attempt(pod, "gated", message=gates.holds(pod.spec)))
 
     def run_once(self) -> Attempt | None:
         """Try to schedule the next pod.
@@ -168,8 +168,8 @@ class QueuedScheduler:
             pod = self._queue.pop()
             if pod is None:
                 return None
-            assert pod.row in self._informer.waiting, f"pod {pod.key!r} was added to the queue outside this scheduler"
-            attempt = self._try(pod)
+            assert pod.row in self._informer.pending, f"pod {pod.key!r} was added to the queue outside this scheduler"
+            attempt = self._attempt(pod)
             self._attempts.append(attempt)
             return attempt
 
@@ -187,16 +187,16 @@ class QueuedScheduler:
         int
             The number of attempts.
         """
-        tried = 0
+        attempts = 0
         while True:
             while self.run_once() is not None:
-                tried += 1
+                attempts += 1
             if until_ns is None:
-                return tried
+                return attempts
             due_ns = self.next_ns()
             if due_ns is None or due_ns > until_ns:
                 self._clock.sleep_until(until_ns)
-                return tried
+                return attempts
             self._clock.sleep_until(due_ns)
 
     def next_ns(self) -> int | None:
@@ -211,77 +211,77 @@ class QueuedScheduler:
 
     # -- one attempt -----------------------------------------------------------------
 
-    def _try(self, pod: PodInfo) -> Attempt:
+    def _attempt(self, pod: PodInfo) -> Attempt:
         try:
-            judged, node_row = self._decide(pod)
+            evaluation, node_row = self._decide(pod)
             if node_row >= 0:
                 devices = self._devices(pod, node_row)
                 self._state.bind(pod.row, node_row, devices=devices, force=self._policy.may_overfill)
         except K8slabError as error:
-            return self._failed(pod, str(error))
+            return self._on_error(pod, str(error))
         except BaseException:
             # A plugin bug or Ctrl-C ends the loop, but the pod must stay in the queue.
             self._queue.requeue_error(pod)
             raise
-        return self._bound(pod, node_row) if node_row >= 0 else self._refused(pod, judged)
+        return self._on_bound(pod, node_row) if node_row >= 0 else self._on_unschedulable(pod, evaluation)
 
     def _decide(self, pod: PodInfo) -> tuple[Evaluation, int]:
         """Return the policy's evaluation of a pod, and the row of the chosen node or -1."""
         shared = self._shared_for(pod)
         shared.snapshot.search_start = self._search_start
-        judged = self._policy.judge(shared.snapshot, shared.places[pod.row], seed=self._seed)
-        self._search_start = judged.next_start
-        return judged, judged.chosen
+        evaluation = self._policy.judge(shared.snapshot, shared.indices[pod.row], seed=self._seed)
+        self._search_start = evaluation.next_start
+        return evaluation, evaluation.chosen
 
     def _devices(self, pod: PodInfo, node_row: int) -> Ints | None:
         """Return the GPU units, int64[1, D], that the pod gets; None unless the policy tracks devices."""
         table = None if self._shared is None else self._shared.snapshot.devices
         if self._shared is None or table is None:
             return None
-        chosen: Ints = table.choice(self._shared.places[pod.row], node_row)
+        chosen: Ints = table.choice(self._shared.indices[pod.row], node_row)
         return chosen[None]
 
-    def _bound(self, pod: PodInfo, node_row: int) -> Attempt:
+    def _on_bound(self, pod: PodInfo, node_row: int) -> Attempt:
         if self._shared is not None:
-            self._shared.snapshot.assume(self._shared.places[pod.row], node_row)
-        self._informer.bound(pod, node_row)
-        return self._told(pod, "bound", self._state.node_names[node_row])
+            self._shared.snapshot.assume(self._shared.indices[pod.row], node_row)
+        self._informer.record_binding(pod, node_row)
+        return self._make_attempt(pod, "bound", self._state.node_names[node_row])
 
-    def _refused(self, pod: PodInfo, judged: Evaluation) -> Attempt:
-        if not judged.alive.any():
+    def _on_unschedulable(self, pod: PodInfo, evaluation: Evaluation) -> Attempt:
+        if not evaluation.alive.any():
             # No plugin rejected the pod, so no queueing hint could wake it.
-            return self._failed(pod, "no nodes available to schedule pods", "unschedulable")
+            return self._on_error(pod, "no nodes available to schedule pods", "unschedulable")
         if self._policy.for_pod(self._state.pod_columns(np.array([pod.row])), 0).post_filter is None:
-            return self._wait(pod, judged)
+            return self._requeue(pod, evaluation)
         try:
-            found = self._preemption(pod) if self._may_preempt(pod) else None
+            preemption = self._select_victims(pod) if self._may_preempt(pod) else None
         except K8slabError as error:
-            return self._failed(pod, str(error))
+            return self._on_error(pod, str(error))
         except BaseException:
             self._queue.requeue_error(pod)
             raise
-        if found is not None and found[0].node_row >= 0:
-            return self._preempt(pod, judged, *found)
+        if preemption is not None and preemption[0].node_row >= 0:
+            return self._preempt(pod, evaluation, *preemption)
         # A pod keeps its nomination if it may not preempt, or if its victims are still terminating.
-        if pod.spec.may_preempt and (found is None or found[0].eligible):
-            self._take_promise_back(pod)
-        return self._wait(pod, judged)
+        if pod.spec.may_preempt and (preemption is None or preemption[0].eligible):
+            self._clear_nomination(pod)
+        return self._requeue(pod, evaluation)
 
-    def _wait(self, pod: PodInfo, judged: Evaluation) -> Attempt:
-        self._queue.requeue_unschedulable(pod, _refusing(judged))
-        return self._told(pod, "unschedulable", message=judged.message())
+    def _requeue(self, pod: PodInfo, evaluation: Evaluation) -> Attempt:
+        self._queue.requeue_unschedulable(pod, _rejecting_plugins(evaluation))
+        return self._make_attempt(pod, "unschedulable", message=evaluation.message())
 
-    def _failed(self, pod: PodInfo, message: str, outcome: Outcome = "error") -> Attempt:
+    def _on_error(self, pod: PodInfo, message: str, outcome: Outcome = "error") -> Attempt:
         self._forget_snapshot()
-        self._take_promise_back(pod)
+        self._clear_nomination(pod)
         self._queue.requeue_error(pod)
-        return self._told(pod, outcome, message=message)
+        return self._make_attempt(pod, outcome, message=message)
 
-    def _take_promise_back(self, pod: PodInfo) -> None:
-        if self._informer.promised.get(pod.row, -1) >= 0:
+    def _clear_nomination(self, pod: PodInfo) -> None:
+        if self._informer.nominated.get(pod.row, -1) >= 0:
             self._state.nominate(pod.row, -1)
 
-    def _told(
+    def _make_attempt(
         self, pod: PodInfo, outcome: Outcome, node: str = "", message: str = "", victims: tuple[str, ...] = ()
     ) -> Attempt:
         return Attempt(self._clock.now(), pod.name, pod.namespace, outcome, node, message, victims)
@@ -294,47 +294,47 @@ class QueuedScheduler:
         lowest = self._state.pod_priority.min(where=running, initial=np.iinfo(np.int32).max)
         return bool(lowest < pod.priority)
 
-    def _preemption(self, pod: PodInfo) -> tuple[Preemption, Snapshot]:
+    def _select_victims(self, pod: PodInfo) -> tuple[Preemption, SchedulingSnapshot]:
         # Use a separate snapshot, so that the victims do not depend on which pods share the current one.
-        alone = self._state.pod_columns(np.array([pod.row]))
+        single = self._state.pod_columns(np.array([pod.row]))
         spec = replace(pod.spec, nominated_to=pod.nominated)
-        snapshot = self._policy.snapshot(self._state.node_columns(), replace(alone, specs=Codes.of([spec])))
-        judged = self._policy.judge(snapshot, 0, seed=self._seed)
-        return self._policy.preempt(snapshot, 0, judged, seed=self._seed), snapshot
+        snapshot = self._policy.snapshot(self._state.node_columns(), replace(single, specs=Codes.of([spec])))
+        evaluation = self._policy.judge(snapshot, 0, seed=self._seed)
+        return self._policy.preempt(snapshot, 0, evaluation, seed=self._seed), snapshot
 
-    def _preempt(self, pod: PodInfo, judged: Evaluation, found: Preemption, snapshot: Snapshot) -> Attempt:
-        node_row = found.node_row
+    def _preempt(self, pod: PodInfo, evaluation: Evaluation, preemption: Preemption, snapshot: SchedulingSnapshot) -> Attempt:
+        node_row = preemption.node_row
         node = self._state.node_names[node_row]
         running = snapshot.placed.pods
-        victims = tuple(guest.name for guest in found.victims)
+        victims = tuple(victim.name for victim in preemption.victims)
         # Victims that are already terminating are not evicted again.
-        fresh = [int(running.rows[guest.row]) for guest in found.victims if not guest.leaving]
-        less = less_important(self._state, node_row, pod.priority)
-        if len(less):
-            self._state.nominate(less, -1)
+        to_evict = [int(running.rows[victim.row]) for victim in preemption.victims if not victim.terminating]
+        displaced = lower_priority_nominees(self._state, node_row, pod.priority)
+        if len(displaced):
+            self._state.nominate(displaced, -1)
         self._state.nominate(pod.row, node_row)
-        self._queue.requeue_unschedulable(pod, _refusing(judged))
-        if fresh:
-            leaving = np.array(fresh, dtype=np.int64)
-            self._state.set_leaving(leaving, _PREEMPTED)
+        self._queue.requeue_unschedulable(pod, _rejecting_plugins(evaluation))
+        if to_evict:
+            victim_rows = np.array(to_evict, dtype=np.int64)
+            self._state.set_leaving(victim_rows, _PREEMPTED)
             try:
-                self._evict(leaving)
+                self._evict(victim_rows)
             except K8slabError as error:
                 self._queue.activate(pod)
-                return self._told(pod, "error", node, str(error), victims)
-        return self._told(pod, "preempting", node, judged.message(), victims)
+                return self._make_attempt(pod, "error", node, str(error), victims)
+        return self._make_attempt(pod, "preempting", node, evaluation.message(), victims)
 
     # -- shared snapshots ----------------------------------------------------------------
 
-    def _shared_for(self, pod: PodInfo) -> _Shared:
+    def _shared_for(self, pod: PodInfo) -> _SharedSnapshot:
         shared = self._shared
-        if shared is None or pod.row not in shared.places or shared.snapshot.nodes.objects is not self._state.objects:
+        if shared is None or pod.row not in shared.indices or shared.snapshot.nodes.objects is not self._state.objects:
             self._forget_snapshot()
-            shared = self._shared = self._share(pod)
+            shared = self._shared = self._build_shared(pod)
         self._served += 1
         return shared
 
-    def _share(self, pod: PodInfo) -> _Shared:
+    def _build_shared(self, pod: PodInfo) -> _SharedSnapshot:
         """Build a snapshot for this pod and those likely to follow: twice as many as the last one served.
 
         The snapshot thus stays small when the cluster changes at every attempt, and its cost is amortized when it does
@@ -342,21 +342,21 @@ class QueuedScheduler:
         """
         rows = np.array([pod.row], dtype=np.int64)
         if self._served_last:
-            rows = self._next_in_turn(pod, min(2 * self._served_last, _SHARED))
-        places = {row: index for index, row in enumerate(rows.tolist())}
+            rows = self._upcoming_rows(pod, min(2 * self._served_last, _MAX_SHARED_PODS))
+        indices = {row: index for index, row in enumerate(rows.tolist())}
         snapshot = self._policy.snapshot(self._state.node_columns(), self._state.pod_columns(rows))
         snapshot.seed = self._seed
-        return _Shared(snapshot, places)
+        return _SharedSnapshot(snapshot, indices)
 
-    def _next_in_turn(self, pod: PodInfo, count: int) -> Ints:
+    def _upcoming_rows(self, pod: PodInfo, count: int) -> Ints:
         """Return the rows of this pod and its likely successors, estimated from priority and arrival."""
-        waiting = np.fromiter(self._informer.waiting, dtype=np.int64, count=len(self._informer.waiting))
-        turn = waiting - (self._state.pod_priority[waiting].astype(np.int64) << 32)
-        later = turn >= pod.row - (pod.priority << 32)
-        waiting, turn = waiting[later], turn[later]
-        if len(waiting) > count:
-            waiting = waiting[np.argpartition(turn, count)[:count]]
-        return np.sort(waiting)
+        pending = np.fromiter(self._informer.pending, dtype=np.int64, count=len(self._informer.pending))
+        order = pending - (self._state.pod_priority[pending].astype(np.int64) << 32)
+        later = order >= pod.row - (pod.priority << 32)
+        pending, order = pending[later], order[later]
+        if len(pending) > count:
+            pending = pending[np.argpartition(order, count)[:count]]
+        return np.sort(pending)
 
     def _forget_snapshot(self) -> None:
         if self._shared is not None:
@@ -389,9 +389,9 @@ class QueuedScheduler:
         return f"<QueuedScheduler {self._policy.name}: {self._summary()}>"
 
     def _repr_html_(self) -> str:
-        rows = "".join(_row(attempt) for attempt in reversed(self._attempts[-_SHOWN:]))
+        rows = "".join(_html_row(attempt) for attempt in reversed(self._attempts[-_MAX_HTML_ROWS:]))
         head = "".join(f"<th>{name}</th>" for name in ("time", "pod", "outcome", "node", "message"))
-        more = len(self._attempts) - _SHOWN
+        more = len(self._attempts) - _MAX_HTML_ROWS
         return (
             f"<div><b>Scheduler, {escape(self._policy.name)}</b>: {escape(self._summary())}"
             f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>"
@@ -403,14 +403,14 @@ class QueuedScheduler:
         return ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in OUTCOMES if counts[outcome]) or "no attempts"
 
 
-def _refusing(judged: Evaluation) -> set[str]:
+def _rejecting_plugins(evaluation: Evaluation) -> set[str]:
     """Return the plugins that were the first to reject some node, or that restricted nodes in PreFilter."""
-    refusing = {judged.filters[index] for index in np.unique(judged.refused_by).tolist() if index >= 0}
-    return refusing if judged.prefilter is None else refusing | {judged.prefilter.plugin}
+    plugins = {evaluation.filters[index] for index in np.unique(evaluation.refused_by).tolist() if index >= 0}
+    return plugins if evaluation.prefilter is None else plugins | {evaluation.prefilter.plugin}
 
 
-def _row(attempt: Attempt) -> str:
+def _html_row(attempt: Attempt) -> str:
     seconds = f"{attempt.time_ns / SECOND_NS:,.3f} s"
-    told = f"{attempt.message}{' Victims: ' + ', '.join(attempt.victims) if attempt.victims else ''}"
-    cells = (seconds, f"{attempt.namespace}/{attempt.pod}", attempt.outcome, attempt.node, told)
+    message = f"{attempt.message}{' Victims: ' + ', '.join(attempt.victims) if attempt.victims else ''}"
+    cells = (seconds, f"{attempt.namespace}/{attempt.pod}", attempt.outcome, attempt.node, message)
     return "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"

@@ -11,7 +11,7 @@ from typing import Final, Literal
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.admission.controller import Admission, Verdict
+from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.stateful_sets import Member, next_step
 from k8slab.domain.arrays import Ints
@@ -28,22 +28,22 @@ Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_ENDS: Final = ("FINISHED", "POD_REMOVED", "LEAVING", "UNBOUND")
+_END_EVENTS: Final = ("FINISHED", "POD_REMOVED", "LEAVING", "UNBOUND")
 # Events that change a pod's readiness, which the later pods of a StatefulSet wait for.
-_READINESS: Final = ("BOUND", "RESTARTED", "READY")
-_NODES: Final = ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED")
+_READINESS_EVENTS: Final = ("BOUND", "RESTARTED", "READY")
+_NODE_EVENTS: Final = ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED")
 # Retry interval for a DaemonSet pod that does not fit on its node.
 RETRY_NS: Final = 60 * SECOND_NS
 # Initial and maximum delay before a failed Job pod is replaced. The delay doubles with each failure until a pod
 # succeeds (DefaultJobPodFailureBackOff, MaxJobPodFailureBackOff).
-PAUSES_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
+JOB_BACKOFF_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
 # Node taints that every DaemonSet pod tolerates (AddOrUpdateDaemonPodTolerations).
-_BORNE: Final = (
+_DAEMON_TAINTS: Final = (
     *(("not-ready", "NoExecute"), ("unreachable", "NoExecute"), ("unschedulable", "NoSchedule")),
     *((f"{what}-pressure", "NoSchedule") for what in ("disk", "memory", "pid")),
 )
-_BORNE_BY_DAEMONS: Final = tuple(
-    Toleration(f"node.kubernetes.io/{what}", "Exists", effect=effect) for what, effect in _BORNE
+_DAEMON_TOLERATIONS: Final = tuple(
+    Toleration(f"node.kubernetes.io/{what}", "Exists", effect=effect) for what, effect in _DAEMON_TAINTS
 )
 
 
@@ -76,8 +76,8 @@ class WorkloadSpec:
 
     def covers(self, taints: Taints) -> bool:
         """Return whether a DaemonSet runs a pod on a node with these taints."""
-        borne = (*self.tolerations, *_BORNE_BY_DAEMONS)
-        return all(any(one.tolerates(taint) for one in borne) for taint in taints if taint.hard)
+        tolerations = (*self.tolerations, *_DAEMON_TOLERATIONS)
+        return all(any(toleration.tolerates(taint) for toleration in tolerations) for taint in taints if taint.hard)
 
 
 class WorkloadController:
@@ -92,7 +92,7 @@ class WorkloadController:
     """
 
     # Admission control for new pods, if enabled.
-    gate: Admission | None = None
+    gate: AdmissionController | None = None
     name = "workloads"
     rank: int = Rank.WORKLOADS
 
@@ -102,13 +102,13 @@ class WorkloadController:
         sink: EventSinkPort,
         specs: Iterable[WorkloadSpec] = (),
         *,
-        born: Callable[[Ints, int], None] | None = None,
+        on_create: Callable[[Ints, int], None] | None = None,
     ) -> None:
         # Returns the nodes, bool[N], whose GPUs can run the pod of a DaemonSet.
         self.daemon_filter: Callable[[WorkloadSpec], npt.NDArray[np.bool_]] | None = None
         self._state = state
         self._sink = sink
-        self._born = born
+        self._on_create = on_create
         self._specs: list[WorkloadSpec] = []
         self._numbers: dict[str, int] = {}
         self._replicas = array("q")
@@ -119,18 +119,18 @@ class WorkloadController:
         self._dirty: set[int] = set()
         self._starts: list[tuple[int, int]] = []
         self._members: tuple[Ints, Codes32] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int32)
-        self._gone: list[Ints] = []
+        self._removed: list[Ints] = []
         self._daemons: list[int] = []
         self._retry_ns: int | None = None
         # Per StatefulSet: the ordinal of each pod row.
         self._numbered: dict[int, dict[int, int]] = {}
         # Per Job: the number of failures since the last success, and the time of the latest failure.
-        self._setbacks: dict[int, tuple[int, int]] = {}
+        self._failure_streaks: dict[int, tuple[int, int]] = {}
         # The time at which to reconcile each workload again.
-        self._again: dict[int, int] = {}
-        self._refused: dict[int, str] = {}
+        self._requeue_ns: dict[int, int] = {}
+        self._rejections: dict[int, str] = {}
         # Requests set by a vertical autoscaler. The spec keeps the original requests.
-        self._sized: dict[int, Ints] = {}
+        self._request_overrides: dict[int, Ints] = {}
         self._seen = state.version
         # The state's version at its last compaction, and the number of pods per workload dropped so far.
         self._journal_start = 0
@@ -175,19 +175,19 @@ class WorkloadController:
 
     def request(self, owner: int) -> Ints:
         """Return int64[R]: the requests of the workload's future pods."""
-        return self._sized.get(owner, self._specs[owner].request)
+        return self._request_overrides.get(owner, self._specs[owner].request)
 
     def set_request(self, owner: int, request: Ints) -> None:
         """Override the requests, int64[R], of the workload's future pods."""
-        self._sized[owner] = request
-        self._specs[owner] = self._naming(self._specs[owner], request)
-        if owner in self._refused:
+        self._request_overrides[owner] = request
+        self._specs[owner] = self._with_explicit_requests(self._specs[owner], request)
+        if owner in self._rejections:
             self._dirty.add(owner)
 
-    def _naming(self, spec: WorkloadSpec, request: Ints) -> WorkloadSpec:
+    def _with_explicit_requests(self, spec: WorkloadSpec, request: Ints) -> WorkloadSpec:
         """Return the spec with the nonzero resources of `request` marked as explicitly requested."""
-        named = [self._state.schema.names[r] for r in np.flatnonzero(request)]
-        return replace(spec, spec=spec.spec.naming(named))
+        resources = [self._state.schema.names[r] for r in np.flatnonzero(request)]
+        return replace(spec, spec=spec.spec.naming(resources))
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -209,12 +209,12 @@ class WorkloadController:
     def members(self) -> tuple[Ints, Codes32]:
         """Return the rows of all workloads' current pods, ascending int64[n], and their owners, int32[n]."""
         rows, owners = self._members
-        if self._gone:
+        if self._removed:
             # Update incrementally. With hundreds of workloads, a rebuild would cost a millisecond per change.
             kept = np.ones(len(rows), dtype=np.bool_)
-            kept[rows.searchsorted(np.concatenate(self._gone))] = False
+            kept[rows.searchsorted(np.concatenate(self._removed))] = False
             rows, owners = rows[kept], owners[kept]
-            self._gone.clear()
+            self._removed.clear()
             self._members = rows, owners
         return self._members
 
@@ -228,7 +228,7 @@ class WorkloadController:
             self._replicas[owner] = replicas
             self._dirty.add(owner)
 
-    def passed_over(self) -> None:
+    def skip_journal(self) -> None:
         """Mark the journal as read. The caller guarantees that the unread entries affect no workload."""
         self._seen = self._state.version
 
@@ -240,24 +240,24 @@ class WorkloadController:
         count = len(self._specs)
         self._pods = [rows[owner_of[rows] == owner].tolist() for owner in range(count)]
         for owner in self._numbered:
-            self._numbered[owner] = {row: _number_of(state.pod_name(row)) for row in self._pods[owner]}
-        made = self._dropped + Counter(owner_of.tolist())
-        self._made = [made[owner] for owner in range(count)]
-        self._members, self._gone = (rows, owner_of[rows].copy()), []
+            self._numbered[owner] = {row: _ordinal_of(state.pod_name(row)) for row in self._pods[owner]}
+        created = self._dropped + Counter(owner_of.tolist())
+        self._made = [created[owner] for owner in range(count)]
+        self._members, self._removed = (rows, owner_of[rows].copy()), []
         self._succeeded, self._failed = [0] * count, [0] * count
-        self._setbacks.clear()
+        self._failure_streaks.clear()
         self._seen = self._journal_start
-        self._read()
+        self._read_journal()
         self._seen = state.version
         self._dirty.update(range(count))
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods, and count the dropped ones so that their names are not reused."""
         assert all(spec.kind == "Deployment" for spec in self._specs), "only Deployments survive a compaction"
-        state, made = self._state, self._made
+        state, created = self._state, self._made
         self._journal_start = state.version
         self.adopt()  # a Raft follower does not track pods
-        self._made = list(map(max, made, self._made))
+        self._made = list(map(max, created, self._made))
         self._pods = [rows.renumber(pods).tolist() for pods in self._pods]
         self._members = rows.renumber(self._members[0]), self._members[1]
         self._dropped.update(state.pod_owner[~state.pod_alive].tolist())
@@ -267,150 +267,150 @@ class WorkloadController:
     def next_ns(self, now_ns: int) -> int | None:
         if self._dirty or self._state.version != self._seen:
             return now_ns
-        if not (self._starts or self._again):
+        if not (self._starts or self._requeue_ns):
             return self._retry_ns
         times = [start for start, _ in self._starts[:1]]
         if self._retry_ns is not None:
             times.append(self._retry_ns)
-        if self._again:
-            times.append(min(self._again.values()))
+        if self._requeue_ns:
+            times.append(min(self._requeue_ns.values()))
         return min(times, default=None)
 
     def run_once(self, now_ns: int) -> None:
-        self._read()
+        self._read_journal()
         while self._starts and self._starts[0][0] <= now_ns:
             self._dirty.add(self._starts.pop(0)[1])
         if self._retry_ns is not None and self._retry_ns <= now_ns:
             self._retry_ns = None
             self._dirty.update(self._daemons)
-        if self._dirty or self._again:
+        if self._dirty or self._requeue_ns:
             self._reconcile_due(now_ns)
         self._seen = self._state.version
 
     def _reconcile_due(self, now_ns: int) -> None:
-        self._dirty.update(owner for owner, at_ns in self._again.items() if at_ns <= now_ns)
+        self._dirty.update(owner for owner, at_ns in self._requeue_ns.items() if at_ns <= now_ns)
         waiting = {owner for start, owner in self._starts}
         for owner in sorted(self._dirty - waiting):
             self._reconcile(owner, now_ns)
         self._dirty &= waiting
 
-    def _read(self) -> None:
+    def _read_journal(self) -> None:
         owner_of = self._state.pod_owner
         for change in self._state.changes(self._seen):
-            if change.verb in _ENDS:
+            if change.verb in _END_EVENTS:
                 owners = owner_of[change.pod_rows]
                 if np.count_nonzero(owners >= 0):
                     self._dirty.update(owners[owners >= 0].tolist())
                     self._count_ends(change, owners)
-            elif change.verb in _NODES:
+            elif change.verb in _NODE_EVENTS:
                 self._dirty.update(self._daemons)
-            elif self._numbered and change.verb in _READINESS:
+            elif self._numbered and change.verb in _READINESS_EVENTS:
                 self._dirty.update(self._numbered.keys() & set(owner_of[change.pod_rows].tolist()))
 
     def _count_ends(self, change: Change, owners: Codes32) -> None:
         """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""
-        mine = owners >= 0
+        counted = owners >= 0
         if change.verb == "FINISHED":
-            mine &= self._state.pod_leaving[change.pod_rows] == 0
+            counted &= self._state.pod_leaving[change.pod_rows] == 0
         elif change.verb != "LEAVING":
             return
         succeeded = change.verb == "FINISHED" and change.value == _SUCCEEDED
         counts = self._succeeded if succeeded else self._failed
-        for owner, row in zip(owners[mine].tolist(), change.pod_rows[mine].tolist(), strict=True):
+        for owner, row in zip(owners[counted].tolist(), change.pod_rows[counted].tolist(), strict=True):
             counts[owner] += 1
             if succeeded:
-                self._setbacks.pop(owner, None)
+                self._failure_streaks.pop(owner, None)
             elif self._specs[owner].kind == "Job":
-                setbacks, _ = self._setbacks.get(owner, (0, 0))
-                self._setbacks[owner] = setbacks + 1, self._ceased_ns(row, change)
+                failures, _ = self._failure_streaks.get(owner, (0, 0))
+                self._failure_streaks[owner] = failures + 1, self._failed_at_ns(row, change)
 
-    def _ceased_ns(self, row: int, change: Change) -> int:
+    def _failed_at_ns(self, row: int, change: Change) -> int:
         """Return the time at which a pod failed. For an unready terminating pod, that is when it became unready."""
         if change.verb == "FINISHED" or self._state.pod_ready_ns[row] <= change.time_ns:
             return change.time_ns
         return min(int(self._state.pod_unready_ns[row]), change.time_ns)
 
     def _reconcile(self, owner: int, now_ns: int) -> None:
-        self._again.pop(owner, None)
+        self._requeue_ns.pop(owner, None)
         active = self._active(owner)
         spec = self._specs[owner]
         if spec.kind == "DaemonSet":
-            self._cover(owner, active, now_ns)
+            self._reconcile_daemon_set(owner, active, now_ns)
             return
         if spec.kind == "StatefulSet":
-            self._go_on(owner, now_ns)
+            self._reconcile_stateful_set(owner, now_ns)
             return
-        wanted = self._replicas[owner] if spec.kind == "Deployment" else self._job_wants(owner)
-        if len(active) < wanted and (resumes_ns := self._resumes_ns(owner)) > now_ns:
-            self._again[owner] = resumes_ns
-        elif len(active) < wanted:
-            self._make(owner, self._admitted(owner, wanted - len(active), now_ns))
-        elif len(active) > wanted:
-            self._remove(owner, self._least_wanted(active, now_ns)[: len(active) - wanted])
+        desired = self._replicas[owner] if spec.kind == "Deployment" else self._desired_job_pods(owner)
+        if len(active) < desired and (resumes_ns := self._backoff_end_ns(owner)) > now_ns:
+            self._requeue_ns[owner] = resumes_ns
+        elif len(active) < desired:
+            self._create_pods(owner, self._admit(owner, desired - len(active), now_ns))
+        elif len(active) > desired:
+            self._remove(owner, self._deletion_order(active, now_ns)[: len(active) - desired])
 
     def _active(self, owner: int) -> Ints:
         """Return the active pods, and stop tracking finished and deleted pods. Terminating pods stay tracked."""
         state = self._state
         rows = self.pods(owner)
         phase = state.pod_phase[rows]
-        there = state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
-        if not there.all():
-            self._pods[owner] = rows[there].tolist()
-            self._gone.append(rows[~there])
-        return np.asarray(rows[there & (state.pod_leaving[rows] == 0)])
+        live = state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
+        if not live.all():
+            self._pods[owner] = rows[live].tolist()
+            self._removed.append(rows[~live])
+        return np.asarray(rows[live & (state.pod_leaving[rows] == 0)])
 
-    def _job_wants(self, owner: int) -> int:
+    def _desired_job_pods(self, owner: int) -> int:
         spec = self._specs[owner]
         if self._failed[owner] > spec.backoff_limit:
             return 0
         return min(self._replicas[owner], spec.completions - self._succeeded[owner])
 
-    def _resumes_ns(self, owner: int) -> int:
+    def _backoff_end_ns(self, owner: int) -> int:
         """Return the time at which a Job's failure backoff ends."""
-        setbacks, last_ns = self._setbacks.get(owner, (0, 0))
-        first_ns, most_ns = PAUSES_NS
-        return last_ns + min(first_ns * 2 ** (setbacks - 1), most_ns) if setbacks else 0
+        failures, last_ns = self._failure_streaks.get(owner, (0, 0))
+        first_ns, max_ns = JOB_BACKOFF_NS
+        return last_ns + min(first_ns * 2 ** (failures - 1), max_ns) if failures else 0
 
-    def _least_wanted(self, rows: Ints, now_ns: int) -> Ints:
+    def _deletion_order(self, rows: Ints, now_ns: int) -> Ints:
         """Return the pod rows in deletion order (kube-controller-manager's ActivePodsWithRanks)."""
         state = self._state
         columns = (state.pod_node, state.pod_phase, state.pod_ready_ns, state.pod_restarts)
         nodes, phases, ready_ns, restarts = (column[rows].tolist() for column in columns)
-        together = Counter(nodes)
+        pods_per_node = Counter(nodes)
         # Plain lists suffice, because a workload has dozens of pods rather than thousands.
         keys = [
-            (node >= 0, phase != _PENDING, at <= now_ns, -together[node], -at if at <= now_ns else 0, -count, -row)
+            (node >= 0, phase != _PENDING, at <= now_ns, -pods_per_node[node], -at if at <= now_ns else 0, -count, -row)
             for node, phase, at, count, row in zip(nodes, phases, ready_ns, restarts, rows.tolist(), strict=True)
         ]
         return -np.array([key[-1] for key in sorted(keys)], dtype=np.int64)
 
-    def try_again(self) -> None:
+    def retry_rejected(self) -> None:
         """Reconcile the workloads whose pods were rejected, because quota has become available."""
-        self._dirty.update(self._refused)
-        self._refused.clear()
+        self._dirty.update(self._rejections)
+        self._rejections.clear()
 
-    def _admitted(self, owner: int, count: int, now_ns: int) -> int:
+    def _admit(self, owner: int, count: int, now_ns: int) -> int:
         """Return how many of `count` new pods admission allows."""
         if self.gate is None:
             return count
         spec = self._specs[owner]
-        verdict = self._ask(self.gate, owner, count)
+        verdict = self._request_admission(self.gate, owner, count)
         if verdict.admitted == count:
-            self._refused.pop(owner, None)
-        elif self._refused.get(owner) != verdict.message:
-            self._refused[owner] = verdict.message
-            self.gate.refused(verdict.message, now_ns, who=spec.name)
+            self._rejections.pop(owner, None)
+        elif self._rejections.get(owner) != verdict.message:
+            self._rejections[owner] = verdict.message
+            self.gate.emit_rejection(verdict.message, now_ns, subject=spec.name)
         return verdict.admitted
 
-    def _ask(self, gate: Admission, owner: int, count: int) -> Verdict:
+    def _request_admission(self, gate: AdmissionController, owner: int, count: int) -> AdmissionResult:
         """Request admission of `count` pods, and store any namespace defaults in the workload's spec."""
         spec = self._specs[owner]
-        verdict = gate.ask(spec.namespace, self.request(owner), spec.priority, count, spec.spec.limits)
-        if owner not in self._sized and (verdict.request != spec.request).any():
-            self._specs[owner] = replace(self._naming(spec, verdict.request), request=verdict.request)
+        verdict = gate.check_create(spec.namespace, self.request(owner), spec.priority, count, spec.spec.limits)
+        if owner not in self._request_overrides and (verdict.request != spec.request).any():
+            self._specs[owner] = replace(self._with_explicit_requests(spec, verdict.request), request=verdict.request)
         return verdict
 
-    def _make(self, owner: int, count: int, numbers: Sequence[int] | None = None) -> Ints:
+    def _create_pods(self, owner: int, count: int, numbers: Sequence[int] | None = None) -> Ints:
         """Create `count` pods. `numbers` gives their name suffixes; the default is the next unused ones."""
         spec, request = self._specs[owner], self.request(owner)
         first = self._made[owner]
@@ -427,66 +427,66 @@ class WorkloadController:
             startup_ns=spec.startup_ns,
         )
         if self.gate is not None:
-            self.gate.entered(rows)
+            self.gate.charge_pods(rows)
         self._pods[owner] += rows.tolist()
         known, owners = self.members()
         self._members = np.concatenate([known, rows]), np.append(owners, np.full(count, owner, dtype=np.int32))
-        if self._born is not None:
-            self._born(rows, owner)
+        if self._on_create is not None:
+            self._on_create(rows, owner)
         return rows
 
     def _remove(self, owner: int, rows: Ints) -> None:
         self._state.remove_pods(rows)
-        gone = set(rows.tolist())
-        self._pods[owner] = [row for row in self._pods[owner] if row not in gone]
-        self._gone.append(rows)
+        removed = set(rows.tolist())
+        self._pods[owner] = [row for row in self._pods[owner] if row not in removed]
+        self._removed.append(rows)
 
     # -- StatefulSets -----------------------------------------------------------------------
 
-    def _go_on(self, owner: int, now_ns: int) -> None:
+    def _reconcile_stateful_set(self, owner: int, now_ns: int) -> None:
         """Create and delete the pods of a StatefulSet until it must wait for a pod."""
         state, spec, numbered = self._state, self._specs[owner], self._numbered[owner]
         while True:
             self._active(owner)
-            there = self._pods[owner]
-            for row in numbered.keys() - set(there):
+            rows = self._pods[owner]
+            for row in numbered.keys() - set(rows):
                 del numbered[row]
             members = {
-                numbered[row]: Member(row, int(state.pod_ready_ns[row]), bool(state.pod_leaving[row])) for row in there
+                numbered[row]: Member(row, int(state.pod_ready_ns[row]), bool(state.pod_leaving[row])) for row in rows
             }
             step = next_step(members, self._replicas[owner], now_ns, parallel=spec.parallel)
-            made = step.make[: self._admitted(owner, len(step.make), now_ns)] if step.make else ()
-            if made:
-                numbered.update(zip(self._make(owner, len(made), made).tolist(), made, strict=True))
+            ordinals = step.make[: self._admit(owner, len(step.make), now_ns)] if step.make else ()
+            if ordinals:
+                numbered.update(zip(self._create_pods(owner, len(ordinals), ordinals).tolist(), ordinals, strict=True))
             if step.remove:
                 self._remove(owner, np.array(step.remove, dtype=np.int64))
             if step.again_ns != now_ns:
                 break
         if step.again_ns != NEVER:
-            self._again[owner] = step.again_ns
+            self._requeue_ns[owner] = step.again_ns
 
     # -- DaemonSets -------------------------------------------------------------------------
 
-    def _cover(self, owner: int, active: Ints, now_ns: int) -> None:
+    def _reconcile_daemon_set(self, owner: int, active: Ints, now_ns: int) -> None:
         """Run one pod on every node whose taints the DaemonSet tolerates and that has enough free capacity."""
         state, spec = self._state, self._specs[owner]
         # Include namespace defaults, because the pod is bound immediately after admission.
-        request = self.request(owner) if self.gate is None else self._ask(self.gate, owner, 0).request
+        request = self.request(owner) if self.gate is None else self._request_admission(self.gate, owner, 0).request
         covered = np.zeros(state.node_count, dtype=np.bool_)
         # A terminating pod still covers its node. It is replaced once it is gone.
-        on = state.pod_node[self.pods(owner)]
-        covered[on[on >= 0]] = True
-        bare = np.flatnonzero(state.node_alive & ~covered)
-        bare = bare[[spec.covers(state.node_taints(node)) for node in bare.tolist()]]
-        free = self._free(bare, spec.priority)
+        nodes = state.pod_node[self.pods(owner)]
+        covered[nodes[nodes >= 0]] = True
+        uncovered = np.flatnonzero(state.node_alive & ~covered)
+        uncovered = uncovered[[spec.covers(state.node_taints(node)) for node in uncovered.tolist()]]
+        free = self._free(uncovered, spec.priority)
         fits = ((request[:, None] <= free) | (request[:, None] == 0)).all(axis=0)
         if self.daemon_filter is not None and fits.any():
-            fits &= self.daemon_filter(replace(spec, request=request))[bare]
+            fits &= self.daemon_filter(replace(spec, request=request))[uncovered]
         self._remove(owner, active[state.pod_node[active] < 0])
         if fits.any():
-            there = bare[fits]
-            count = self._admitted(owner, len(there), now_ns)
-            state.bind(self._make(owner, count), there[:count])
+            targets = uncovered[fits]
+            count = self._admit(owner, len(targets), now_ns)
+            state.bind(self._create_pods(owner, count), targets[:count])
         if not fits.all():
             self._retry_ns = now_ns + RETRY_NS
 
@@ -496,11 +496,11 @@ class WorkloadController:
         free = state.allocatable[:, node_rows] - state.requested[:, node_rows]
         nominated = state.node_columns().nominated
         if nominated is not None:
-            promised, before = np.zeros_like(state.requested), nominated.pods.priority >= priority
-            np.add.at(promised.T, nominated.node_rows[before], nominated.pods.requests[before])
-            free -= promised[:, node_rows]
+            reserved, outranks = np.zeros_like(state.requested), nominated.pods.priority >= priority
+            np.add.at(reserved.T, nominated.node_rows[outranks], nominated.pods.requests[outranks])
+            free -= reserved[:, node_rows]
         return free
 
 
-def _number_of(name: str) -> int:
+def _ordinal_of(name: str) -> int:
     return int(name.rpartition("-")[2])

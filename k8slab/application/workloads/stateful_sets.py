@@ -16,7 +16,7 @@ class Member(NamedTuple):
 
     row: int
     ready_ns: int
-    leaving: bool
+    terminating: bool
 
 
 class Step(NamedTuple):
@@ -43,17 +43,17 @@ def next_step(members: Mapping[int, Member], replicas: int, now_ns: int, *, para
     >>> next_step({0: one}, 3, now_ns=5).make, next_step({0: one._replace(ready_ns=9)}, 3, now_ns=5)
     ((1,), Step(make=(), remove=(), again_ns=9))
     """
-    beyond = sorted((number for number in members if number >= replicas), reverse=True)
+    excess = sorted((ordinal for ordinal in members if ordinal >= replicas), reverse=True)
     if parallel:
-        gone = tuple(members[number].row for number in beyond if not members[number].leaving)
-        return Step(tuple(number for number in range(replicas) if number not in members), gone)
-    for number in range(replicas):
-        if number not in members:
-            return Step(make=(number,))
-        if members[number].leaving:
+        to_remove = tuple(members[ordinal].row for ordinal in excess if not members[ordinal].terminating)
+        return Step(tuple(ordinal for ordinal in range(replicas) if ordinal not in members), to_remove)
+    for ordinal in range(replicas):
+        if ordinal not in members:
+            return Step(make=(ordinal,))
+        if members[ordinal].terminating:
             return Step()
-        if members[number].ready_ns > now_ns:
-            return Step(again_ns=members[number].ready_ns)
-    if beyond and not members[beyond[0]].leaving:
-        return Step(remove=(members[beyond[0]].row,), again_ns=now_ns)
+        if members[ordinal].ready_ns > now_ns:
+            return Step(again_ns=members[ordinal].ready_ns)
+    if excess and not members[excess[0]].terminating:
+        return Step(remove=(members[excess[0]].row,), again_ns=now_ns)
     return Step()

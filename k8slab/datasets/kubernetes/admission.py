@@ -31,8 +31,8 @@ class Admission:
         self._priorities = _priority_classes(dump)
         self._quota_namespaces = {quota.namespace for quota in dump.of("ResourceQuota")}
         self._limits: dict[str, list[LimitRangeItem]] = {}
-        for one in dump.of("LimitRange"):
-            self._limits.setdefault(one.namespace, []).extend(map(_limit_item, one.spec.items("limits")))
+        for entry in dump.of("LimitRange"):
+            self._limits.setdefault(entry.namespace, []).extend(map(_limit_item, entry.spec.items("limits")))
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
         """Yield the pods with their defaults. Rejected pods are reported and left out."""
@@ -68,28 +68,28 @@ class Admission:
             self._dump.report.add("missing-class", f"RuntimeClass {name}", pod.count)
             return {}
         scheduling = runtime.root.inside("scheduling")
-        own, added = pod.spec.pairs("nodeSelector") or {}, scheduling.pairs("nodeSelector") or {}
-        if own | added != added | own and not pod.is_live:
+        existing, added = pod.spec.pairs("nodeSelector") or {}, scheduling.pairs("nodeSelector") or {}
+        if existing | added != added | existing and not pod.is_live:
             raise _Rejected(f"its nodeSelector conflicts with RuntimeClass {name}")
-        tolerations = [one.content for one in pod.spec.items("tolerations")]
-        tolerations += [one.content for one in scheduling.items("tolerations") if one.content not in tolerations]
+        tolerations = [entry.content for entry in pod.spec.items("tolerations")]
+        tolerations += [entry.content for entry in scheduling.items("tolerations") if entry.content not in tolerations]
         overhead = pod.spec.get("overhead") or runtime.root.inside("overhead").quantities("podFixed")
-        return {"nodeSelector": added | own, "tolerations": tolerations, "overhead": overhead}
+        return {"nodeSelector": added | existing, "tolerations": tolerations, "overhead": overhead}
 
     def _limit_ranges(self, pod: ApiObject) -> dict[str, Any]:
         items = self._limits.get(pod.namespace)
         if not items:
             return {}
-        main, init, whole = pod.spec.items("containers"), pod.spec.items("initContainers"), pod.spec.inside("resources")
+        main, init, pod_level = pod.spec.items("containers"), pod.spec.items("initContainers"), pod.spec.inside("resources")
         written = AdmittedPod(
             containers=tuple(map(_resources, main)),
             init_containers=tuple(map(_resources, init)),
-            requests=whole.quantities("requests"),
-            limits=whole.quantities("limits"),
+            requests=pod_level.quantities("requests"),
+            limits=pod_level.quantities("limits"),
         )
         admitted, problems = admit_pod(written, items, "Create")
-        for one in (*admitted.containers, *admitted.init_containers):
-            problems += [f"the {name} request exceeds its limit" for name in exceeded(one.requests, one.limits)]
+        for entry in (*admitted.containers, *admitted.init_containers):
+            problems += [f"the {name} request exceeds its limit" for name in exceeded(entry.requests, entry.limits)]
         if problems:
             raise _Rejected(f"LimitRange: {problems[0]}")
         return {
@@ -102,11 +102,11 @@ def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
     """Return the pod fields that each class sets. The name "" is the global default."""
     classes: dict[str, dict[str, Any]] = {name: {"priority": value} for name, value in SYSTEM_CLASSES.items()}
     defaults = []
-    for one in dump.of("PriorityClass"):
-        value, policy = one.root.whole("value", -(2**31), 2**31 - 1, 0), one.root.text("preemptionPolicy")
-        classes[one.name] = {"priority": value, **({"preemptionPolicy": policy} if policy else {})}
-        if one.root.get("globalDefault"):
-            defaults.append(classes[one.name])
+    for entry in dump.of("PriorityClass"):
+        value, policy = entry.root.integer("value", -(2**31), 2**31 - 1, 0), entry.root.text("preemptionPolicy")
+        classes[entry.name] = {"priority": value, **({"preemptionPolicy": policy} if policy else {})}
+        if entry.root.get("globalDefault"):
+            defaults.append(classes[entry.name])
     if defaults:
         classes[""] = min(defaults, key=lambda fields: fields["priority"])
     return classes
@@ -133,7 +133,7 @@ def _resources(container: Fields) -> ContainerResources:
     resources = container.inside("resources")
     return ContainerResources(
         requests=effective_requests(resources),
-        limits=as_stored(container.whose, resources.quantities("limits")),
+        limits=as_stored(container.owner, resources.quantities("limits")),
         restart_always=is_sidecar(container),
     )
 

@@ -10,9 +10,17 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.devices import check_gpu_index, gpu_labels, node_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.moving import moving_labels
-from k8slab.datasets.kubernetes.pods import PodReader, Said, leaving, node_of, nominated_node, priority, started_ns
-from k8slab.datasets.kubernetes.requests import Amounts, counts, whole_amount
+from k8slab.datasets.kubernetes.moving import disruption_properties
+from k8slab.datasets.kubernetes.pods import (
+    ParsedPod,
+    PodReader,
+    node_of,
+    nominated_node,
+    priority,
+    started_ns,
+    termination_code,
+)
+from k8slab.datasets.kubernetes.requests import Amounts, integer_amount, is_tracked_resource
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, Taint, Taints
 from k8slab.domain.devices import device_capacity
@@ -33,7 +41,7 @@ _UNREADY: Final = {
 _LARGEST: Final = 2**63 - 1
 
 
-class Nodes(Protocol):
+class NodeSource(Protocol):
     """The node columns that the pipeline reads. A Cluster has them too, so nodes can come from tables."""
 
     @property
@@ -78,34 +86,34 @@ def node_table(nodes: list[ApiObject]) -> NodeTable:
     )
 
 
-def assigned_pod_columns(nodes: Nodes, bound: list[ApiObject], nominated: list[ApiObject], source: str) -> Columns:
+def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: list[ApiObject], source: str) -> Columns:
     """Return a cluster's columns for bound and nominated pods, with a schema that covers nodes and pods."""
-    bound_said = list(map(PodReader(bound=True).read, bound))
-    nominated_said = list(map(PodReader().read, nominated))
-    schema = _schema([dict.fromkeys(nodes.schema.names, 1)], [*bound_said, *nominated_said])
+    bound_parsed = list(map(PodReader(bound=True).read, bound))
+    nominated_parsed = list(map(PodReader().read, nominated))
+    schema = _schema([dict.fromkeys(nodes.schema.names, 1)], [*bound_parsed, *nominated_parsed])
     bound_rows = [nodes.names.row(node_of(pod)) for pod in bound]
     devices = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
     for pod, row in zip(bound, bound_rows, strict=True):
         check_gpu_index(pod, nodes.names[row], devices[row])
     return {
         "schema": schema,
-        "bound": _pod_columns(bound, bound_said, schema, source) if bound else None,
+        "bound": _pod_columns(bound, bound_parsed, schema, source) if bound else None,
         "bound_node": np.array(bound_rows, dtype=np.int64)[_replica_rows(bound)],
-        "nominated": _pod_columns(nominated, nominated_said, schema, source) if nominated else None,
+        "nominated": _pod_columns(nominated, nominated_parsed, schema, source) if nominated else None,
         "nominated_node": np.array([nodes.names.row(nominated_node(pod)) for pod in nominated], dtype=np.int64),
     }
 
 
 def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Columns:
     """Return a workload's columns."""
-    said = list(map(reader.read, pods))
-    return _pod_columns(pods, said, _schema([], said), source)
+    parsed = list(map(reader.read, pods))
+    return _pod_columns(pods, parsed, _schema([], parsed), source)
 
 
 def _allocatable(node: ApiObject) -> Amounts:
     # The API server defaults allocatable to capacity.
     exact = node.status.quantities("capacity" if node.status.get("allocatable") is None else "allocatable")
-    amounts = {resource: whole_amount(node, resource, value) for resource, value in exact.items() if counts(resource)}
+    amounts = {resource: integer_amount(node, resource, value) for resource, value in exact.items() if is_tracked_resource(resource)}
     return node_gpus(node, amounts)
 
 
@@ -121,8 +129,8 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
     if node.spec.flag("unschedulable"):
         return _STATE[NodeState.CORDONED]
     ready = [c.text("status") for c in node.status.items("conditions") if c.text("type") == "Ready"][:1]
-    said = {(status, taint.key) for status in ready for taint in taints}
-    return _STATE[next((_UNREADY[pair] for pair in said if pair in _UNREADY), NodeState.READY)]
+    pairs = {(status, taint.key) for status in ready for taint in taints}
+    return _STATE[next((_UNREADY[pair] for pair in pairs if pair in _UNREADY), NodeState.READY)]
 
 
 def _images(nodes: list[ApiObject]) -> Codes[Images]:
@@ -132,10 +140,10 @@ def _images(nodes: list[ApiObject]) -> Codes[Images]:
     for node in nodes:
         images = []
         for fields in node.status.items("images"):
-            worded = repr(fields.content)
-            if worded not in known:
-                known[worded] = Image(fields.texts("names"), fields.whole("sizeBytes", 0, _LARGEST, 0))
-            images.append(known[worded])
+            cache_key = repr(fields.content)
+            if cache_key not in known:
+                known[cache_key] = Image(fields.texts("names"), fields.integer("sizeBytes", 0, _LARGEST, 0))
+            images.append(known[cache_key])
         listed.append(tuple(images) or None)
     return Codes.of(listed)
 
@@ -145,18 +153,18 @@ def _replica_rows(pods: list[ApiObject]) -> Ints:
     return np.repeat(np.arange(len(pods)), [pod.count for pod in pods])
 
 
-def _pod_columns(pods: list[ApiObject], said: list[Said], schema: ResourceSchema, source: str) -> Columns:
+def _pod_columns(pods: list[ApiObject], parsed: list[ParsedPod], schema: ResourceSchema, source: str) -> Columns:
     rows = _replica_rows(pods)
     return {
         "names": Names(f"{pod.namespace}/{name}" for pod in pods for name in pod.replica_names or (pod.name,)),
-        "requests": _matrix(schema, [one.request for one in said])[rows],
+        "requests": _matrix(schema, [item.request for item in parsed])[rows],
         "schema": schema,
         "namespaces": Codes.of(pod.namespace for pod in pods).take(rows),
-        "tolerations": Codes.of(one.tolerations for one in said).take(rows),
+        "tolerations": Codes.of(item.tolerations for item in parsed).take(rows),
         "priority": np.array([priority(pod) for pod in pods])[rows],
         "labels": {key: column.take(rows) for key, column in _labels(pods).items()},
-        "specs": Codes.of(None if one.spec == PLAIN else one.spec for one in said).take(rows),
-        "leaving": np.array([leaving(pod) for pod in pods])[rows],
+        "specs": Codes.of(None if item.spec == PLAIN else item.spec for item in parsed).take(rows),
+        "leaving": np.array([termination_code(pod) for pod in pods])[rows],
         "started_ns": np.array([started_ns(pod) for pod in pods], dtype=np.int64)[rows],
         "source": source,
     }
@@ -165,21 +173,21 @@ def _pod_columns(pods: list[ApiObject], said: list[Said], schema: ResourceSchema
 def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
-    for row, one in enumerate(objects):
-        extra = {**(gpu_labels(one) if one.kind == "Pod" else {}), **moving_labels(one)}
-        for key, value in {**one.labels, **extra}.items():
+    for row, item in enumerate(objects):
+        extra = {**(gpu_labels(item) if item.kind == "Pod" else {}), **disruption_properties(item)}
+        for key, value in {**item.labels, **extra}.items():
             if key not in codes:
                 codes[key], values[key] = np.full(len(objects), -1, dtype=np.int64), {}
             codes[key][row] = values[key].setdefault(value, len(values[key]))
     return {key: Codes(codes[key].astype(np.int32), tuple(values[key])) for key in sorted(codes)}
 
 
-def _schema(nodes: list[Amounts], pods: list[Said]) -> ResourceSchema:
+def _schema(nodes: list[Amounts], pods: list[ParsedPod]) -> ResourceSchema:
     """Return a schema of all resources with a nonzero amount or adjustment on any node or pod."""
-    said = {id(one.request): one.request for one in pods}.values()
-    found = {resource for vector in (*nodes, *said) for resource, value in vector.items() if value}
-    found |= {adjustment.resource for one in pods for adjustment in one.spec.adjustments}
-    return ResourceSchema.of(sorted(found, key=lambda resource: (resource != "ephemeral-storage", resource)))
+    requests = {id(item.request): item.request for item in pods}.values()
+    resources = {resource for vector in (*nodes, *requests) for resource, value in vector.items() if value}
+    resources |= {adjustment.resource for item in pods for adjustment in item.spec.adjustments}
+    return ResourceSchema.of(sorted(resources, key=lambda resource: (resource != "ephemeral-storage", resource)))
 
 
 def _matrix(schema: ResourceSchema, vectors: list[Amounts]) -> Ints:

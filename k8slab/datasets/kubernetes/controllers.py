@@ -14,7 +14,7 @@ from typing import Final
 
 from k8slab import limits
 from k8slab.datasets.kubernetes import templates
-from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import TEMPLATE_HASH, pods_by_controller
@@ -28,7 +28,7 @@ _JOB_INDEX: Final = "batch.kubernetes.io/job-completion-index"
 
 
 @dataclass(frozen=True)
-class _Plan:
+class _ControllerPlan:
     """A controller, its template pod, the existing pods that it keeps, and its desired replica count."""
 
     controller: ApiObject
@@ -37,20 +37,20 @@ class _Plan:
     replicas: int
 
 
-def expand_controllers(dump: Dump, nodes: Nodes) -> list[ApiObject]:
+def expand_controllers(dump: Dump, nodes: NodeSource) -> list[ApiObject]:
     """Return all pods in input order, and add the ReplicaSets of new Deployments to `dump`."""
     return _Expansion(dump, nodes).run()
 
 
 class _Expansion:
-    def __init__(self, dump: Dump, nodes: Nodes) -> None:
+    def __init__(self, dump: Dump, nodes: NodeSource) -> None:
         self._dump, self._nodes, self._report = dump, nodes, dump.report
         self._deleted: set[ApiObject] = set()
         self._used_names: defaultdict[str, set[str]] = defaultdict(set)
         self._autoscalers = {}
-        for one in dump.of("HorizontalPodAutoscaler"):
-            target = one.spec.inside("scaleTargetRef")
-            self._autoscalers[target.text("kind"), one.namespace, target.text("name")] = one
+        for item in dump.of("HorizontalPodAutoscaler"):
+            target = item.spec.inside("scaleTargetRef")
+            self._autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
 
     def run(self) -> list[ApiObject]:
         pods = [self._applied_pod(pod) for pod in self._dump.of("Pod")]
@@ -82,7 +82,7 @@ class _Expansion:
         self._report.add("unchanged" if unchanged else "rolled-out", pod.title)
         return replace(pod.previous, in_workload=pod.in_workload) if unchanged else pod
 
-    def _plan(self, controller: ApiObject, pods: list[ApiObject]) -> _Plan | None:
+    def _plan(self, controller: ApiObject, pods: list[ApiObject]) -> _ControllerPlan | None:
         if reason := inactive_reason(controller, pods):
             # An object with nothing but a selector serves the default topology spread constraints.
             if controller.spec.content.keys() != {"selector"}:
@@ -112,7 +112,7 @@ class _Expansion:
         if not replicas and not pods and (is_applied or controller.kind == "DaemonSet"):
             reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
             self._report.add("inactive", f"{controller.title} ({reason})")
-        return _Plan(controller, template, kept, replicas)
+        return _ControllerPlan(controller, template, kept, replicas)
 
     def _scale_down(self, controller: ApiObject, pods: list[ApiObject], replicas: int) -> list[ApiObject]:
         if controller.kind in ("DaemonSet", "Job"):
@@ -139,7 +139,7 @@ class _Expansion:
         self._deleted.update(deleted)
         return [pod for pod in pods if pod not in self._deleted]
 
-    def _create(self, plan: _Plan) -> Iterator[ApiObject]:
+    def _create(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
         kind, missing = plan.controller.kind, plan.replicas - len(plan.kept)
         if kind == "DaemonSet":
             yield from self._daemon_pods(plan)
@@ -153,13 +153,13 @@ class _Expansion:
             pod = self._deployment_pod(plan) if kind == "Deployment" else plan.template
             yield replace(pod, replica_names=self._new_names(pod, missing))
 
-    def _daemon_pods(self, plan: _Plan) -> Iterator[ApiObject]:
+    def _daemon_pods(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
         covered = set(map(templates.target_node, plan.kept))
         nodes = [node for node in templates.daemon_nodes(plan.template, self._nodes) if node not in covered]
         for node, name in zip(nodes, self._new_names(plan.template, len(nodes)), strict=True):
             yield with_metadata(templates.pin_to_node(plan.template, node), {}, name=name)
 
-    def _stateful_pods(self, plan: _Plan) -> Iterator[ApiObject]:
+    def _stateful_pods(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
         used, revision = self._used_names[plan.controller.namespace], _revision(plan, _REVISION_HASH)
         for ordinal in _ordinals(plan.controller, plan.replicas):
             name = f"{plan.controller.name}-{ordinal}"
@@ -169,7 +169,7 @@ class _Expansion:
                 labels = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(ordinal)}
                 yield with_metadata(plan.template, {**labels, _REVISION_HASH: revision}, name=name)
 
-    def _job_pods(self, plan: _Plan, missing: int) -> Iterator[ApiObject]:
+    def _job_pods(self, plan: _ControllerPlan, missing: int) -> Iterator[ApiObject]:
         job, pod = plan.controller, plan.template
         if not job.spec.flag("manualSelector"):
             pod = with_metadata(pod, {"job-name": job.name, "batch.kubernetes.io/job-name": job.name})
@@ -177,11 +177,11 @@ class _Expansion:
         if not _has_distinct_pods(job):
             yield replace(pod, replica_names=names)
             return
-        active = {one.labels.get(_JOB_INDEX) for one in plan.kept}
+        active = {item.labels.get(_JOB_INDEX) for item in plan.kept}
         indexes = (index for index in map(str, count()) if index not in active)
         yield from (with_metadata(pod, {_JOB_INDEX: next(indexes)}, name=name) for name in names)
 
-    def _deployment_pod(self, plan: _Plan) -> ApiObject:
+    def _deployment_pod(self, plan: _ControllerPlan) -> ApiObject:
         """Return the template pod as a member of a ReplicaSet, whose selector the default topology spreading uses."""
         deployment, revision = plan.controller, _revision(plan, TEMPLATE_HASH)
         owner = owner_of(plan.kept[-1]) if plan.kept else None
@@ -208,13 +208,13 @@ def _has_distinct_pods(controller: ApiObject) -> bool:
     return controller.kind in ("StatefulSet", "DaemonSet") or controller.spec.text("completionMode") == "Indexed"
 
 
-def _revision(plan: _Plan, label: str) -> str:
+def _revision(plan: _ControllerPlan, label: str) -> str:
     existing = plan.kept[-1].labels.get(label) if plan.kept else None
     return existing or templates.template_hash(plan.template)
 
 
 def _ordinals(stateful_set: ApiObject, replicas: int) -> range:
-    start = stateful_set.spec.inside("ordinals").whole("start", 0, _INT32, 0)
+    start = stateful_set.spec.inside("ordinals").integer("start", 0, _INT32, 0)
     return range(start, start + replicas)
 
 
@@ -230,5 +230,5 @@ def _updates(controller: ApiObject, pod: ApiObject) -> bool:
     strategy = controller.spec.inside("updateStrategy")
     if controller.kind not in ("StatefulSet", "DaemonSet") or strategy.text("type") == "OnDelete":
         return False
-    partition = strategy.inside("rollingUpdate").whole("partition", 0, _INT32, 0)
+    partition = strategy.inside("rollingUpdate").integer("partition", 0, _INT32, 0)
     return _ordinal(pod) not in _ordinals(controller, partition)

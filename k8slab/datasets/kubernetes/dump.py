@@ -89,16 +89,16 @@ class Dump:
                 first = number if first is None else first
                 if self._skip_kind(item):
                     continue
-                one = _named(ApiObject(item.kind, item.content, number, file_name, in_workload, first))
-                if in_cluster or one.kind != "Node":
-                    check_spelling(one, self.report)
-                    self._merge(one)
-                elif one.name not in self._objects["Node"]:
-                    self.report.add("workload-node", one.name)
+                obj = _named(ApiObject(item.kind, item.content, number, file_name, in_workload, first))
+                if in_cluster or obj.kind != "Node":
+                    check_spelling(obj, self.report)
+                    self._merge(obj)
+                elif obj.name not in self._objects["Node"]:
+                    self.report.add("workload-node", obj.name)
 
-    def add_if_absent(self, one: ApiObject) -> None:
+    def add_if_absent(self, obj: ApiObject) -> None:
         """Add an object that a controller creates."""
-        self._objects[one.kind].setdefault(one.full_name, one)
+        self._objects[obj.kind].setdefault(obj.full_name, obj)
 
     def of(self, kind: str) -> list[ApiObject]:
         """Return the objects of one kind, in input order."""
@@ -108,7 +108,7 @@ class Dump:
         """Return the object of a kind and a name (namespace/name), if there is one."""
         return self._objects.get(kind, {}).get(full_name)
 
-    def found(self) -> str:
+    def describe_counts(self) -> str:
         """Return the number of objects of each kind, for messages."""
         counts = Counter({kind: len(found) for kind, found in self._objects.items()}) + self.others
         return ", ".join(f"{number:,} {kind}" for kind, number in counts.items()) or "it is empty"
@@ -148,10 +148,10 @@ class Dump:
         objects[new.full_name] = replace(new, content=content, in_workload=in_workload, previous=previous)
 
 
-def _named(one: ApiObject) -> ApiObject:
+def _named(obj: ApiObject) -> ApiObject:
     """Complete metadata.generateName with a suffix that is unique and, unlike the API server's, reproducible."""
-    prefix = one.metadata.get("generateName")
-    if one.metadata.get("name") or not prefix or not isinstance(prefix, str):
-        return one
-    metadata = {**one.metadata.content, "name": f"{prefix}g{one.number:04d}"}
-    return replace(one, content={**one.content, "metadata": metadata})
+    prefix = obj.metadata.get("generateName")
+    if obj.metadata.get("name") or not prefix or not isinstance(prefix, str):
+        return obj
+    metadata = {**obj.metadata.content, "name": f"{prefix}g{obj.number:04d}"}
+    return replace(obj, content={**obj.content, "metadata": metadata})

@@ -10,18 +10,18 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Any, Final, Never, TypeAlias
 
-from k8slab.domain.api_parsing import UNVALIDATED, describe, refuse, whole_of
+from k8slab.domain.api_parsing import UNVALIDATED, describe, expect_integer, reject_field
 from k8slab.domain.instants import to_ns
 from k8slab.errors import InputError, QuantityError
 from k8slab.units import parse_quantity
 
-Exact: TypeAlias = dict[str, Fraction]
+ExactAmounts: TypeAlias = dict[str, Fraction]
 
-_WITHOUT_NAMESPACE: Final = ("Node", "Namespace", "PriorityClass", "RuntimeClass")
+_CLUSTER_SCOPED: Final = ("Node", "Namespace", "PriorityClass", "RuntimeClass")
 _LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")
 _NUMBER_AND_UNIT: Final = re.compile(r" ?[0-9.,]+ ?[A-Za-z]{0,10} ?")
-_INSTANT: Final = re.compile(
+_TIMESTAMP: Final = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9]{2}:[0-9]{2}:[0-9]{2})(?:\.([0-9]+))?([Zz]|[+-][0-9]{2}:[0-9]{2})"
 )
 
@@ -71,14 +71,14 @@ class ApiObject:
     def name(self) -> str:
         name = self.metadata.get("name")
         if not isinstance(name, str) or not name:
-            refuse(f"{self._position}: metadata.name", name, "a name")
+            reject_field(f"{self._position}: metadata.name", name, "a name")
         return name
 
     @cached_property
     def namespace(self) -> str:
         namespace = self.metadata.get("namespace") or "default"
         if not isinstance(namespace, str | int):
-            refuse(f"{self._position}: metadata.namespace", namespace, "a name")
+            reject_field(f"{self._position}: metadata.namespace", namespace, "a name")
         return str(namespace)
 
     @property
@@ -116,7 +116,7 @@ class ApiObject:
     @cached_property
     def full_name(self) -> str:
         """namespace/name, or only the name for a cluster-scoped object."""
-        return self.name if self.kind in _WITHOUT_NAMESPACE else f"{self.namespace}/{self.name}"
+        return self.name if self.kind in _CLUSTER_SCOPED else f"{self.namespace}/{self.name}"
 
     def __str__(self) -> str:
         return self._location
@@ -150,7 +150,7 @@ class ApiObject:
     def _part(self, key: str) -> Fields:
         part = self.content.get(key)
         if part is not None and not is_object(part):
-            refuse(f"{self._position if key == 'metadata' else self}: {key}", part, "an object")
+            reject_field(f"{self._position if key == 'metadata' else self}: {key}", part, "an object")
         return Fields(self, part or {}, f"spec.template.{key}" if self.controller else key)
 
     def _label(self, key: str, value: object) -> str:
@@ -169,13 +169,13 @@ class Fields:
     path : the location within the owner, such as "spec.containers[0]"
     """
 
-    whose: ApiObject
+    owner: ApiObject
     content: Mapping[str, Any]
     path: str
 
     def where(self, key: str) -> str:
         """Return the object name and field path, for messages."""
-        return f"{self.whose}: {self.path.removeprefix('.')}.{key}" if self.path else f"{self.whose}: {key}"
+        return f"{self.owner}: {self.path.removeprefix('.')}.{key}" if self.path else f"{self.owner}: {key}"
 
     def get(self, key: str) -> Any:
         """Return the raw value, or None if it is missing."""
@@ -188,30 +188,30 @@ class Fields:
             return None
         if not is_object(value):
             self.fail(key, value, "an object")
-        return Fields(self.whose, value, f"{self.path}.{key}")
+        return Fields(self.owner, value, f"{self.path}.{key}")
 
     def inside(self, *keys: str) -> Fields:
         """Return the object at a path of keys, or an empty one if it is missing."""
-        here = self
+        current = self
         for key in keys:
-            here = here.child(key) or Fields(self.whose, {}, f"{here.path}.{key}")
-        return here
+            current = current.child(key) or Fields(self.owner, {}, f"{current.path}.{key}")
+        return current
 
     def items(self, key: str) -> list[Fields]:
         """Return a list of objects."""
-        found = self._list(key)
-        for number, item in enumerate(found):
+        entries = self._list(key)
+        for number, item in enumerate(entries):
             if not is_object(item):
                 self.fail(f"{key}[{number}]", item, "an object")
-        return [Fields(self.whose, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(found)]
+        return [Fields(self.owner, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(entries)]
 
     def texts(self, key: str) -> tuple[str, ...]:
         """Return a list of strings."""
-        found = self._list(key)
-        for number, item in enumerate(found):
+        entries = self._list(key)
+        for number, item in enumerate(entries):
             if not isinstance(item, str):
                 self.fail(f"{key}[{number}]", item, "a string")
-        return tuple(found)
+        return tuple(entries)
 
     def text(self, key: str) -> str:
         """Return a string, or "" if it is missing."""
@@ -220,12 +220,12 @@ class Fields:
             self.fail(key, value, "a string")
         return value or ""
 
-    def named(self, key: str) -> str:
+    def required_text(self, key: str) -> str:
         """Return a required non-empty string."""
-        found = self.text(key)
-        if not (found or UNVALIDATED.get()):
+        value = self.text(key)
+        if not (value or UNVALIDATED.get()):
             self.fail(key, self.content.get(key), "a string")
-        return found
+        return value
 
     def choice(self, key: str, options: tuple[str, ...], default: str | None = None) -> str:
         """Return one of `options`. The field is required unless it has a default."""
@@ -234,12 +234,12 @@ class Fields:
             self.fail(key, self.content.get(key), f"one of {', '.join(options)}")
         return value
 
-    def whole(self, key: str, least: int, most: int, default: int | None = None) -> int:
+    def integer(self, key: str, minimum: int, maximum: int, default: int | None = None) -> int:
         """Return an integer within inclusive bounds. The field is required unless it has a default."""
         value = self.content.get(key)
         if value is None and default is not None:
             return default
-        return whole_of(value, self.where(key), least, most)
+        return expect_integer(value, self.where(key), minimum, maximum)
 
     def flag(self, key: str) -> bool:
         """Return a boolean, or False if it is missing."""
@@ -250,18 +250,18 @@ class Fields:
 
     def pairs(self, key: str) -> dict[str, str] | None:
         """Return a mapping of strings, or None if it is missing."""
-        found = self.child(key)
-        if found is None:
+        mapping = self.child(key)
+        if mapping is None:
             return None
-        for name, value in found.content.items():
+        for name, value in mapping.content.items():
             if not isinstance(value, str):
-                found.fail(name, value, "a string")
-        return dict(found.content)
+                mapping.fail(name, value, "a string")
+        return dict(mapping.content)
 
-    def quantities(self, key: str) -> Exact:
+    def quantities(self, key: str) -> ExactAmounts:
         """Return the exact quantities of a resource list."""
-        found = self.inside(key)
-        return {resource: found.quantity(resource) for resource in found.content}
+        resources = self.inside(key)
+        return {resource: resources.quantity(resource) for resource in resources.content}
 
     def quantity(self, key: str) -> Fraction:
         """Return an exact quantity. As in Kubernetes, one with a binary suffix is clamped to the int64 maximum."""
@@ -280,19 +280,19 @@ class Fields:
             raise InputError(f"{where} is {value!r}; expected 0 or more")
         return exact
 
-    def instant(self, key: str) -> int | None:
+    def timestamp_ns(self, key: str) -> int | None:
         """Return a timestamp in nanoseconds since the Unix epoch, or None if it is missing."""
         value = self.content.get(key)
         if value is None:
             return None
-        instant = to_ns(value) if isinstance(value, datetime) else _instant(value)  # YAML may parse timestamps
-        if instant is None or not -_LARGEST < instant < _LARGEST:
+        time_ns = to_ns(value) if isinstance(value, datetime) else _parse_timestamp(value)  # YAML may parse timestamps
+        if time_ns is None or not -_LARGEST < time_ns < _LARGEST:
             self.fail(key, value, "a time such as 2026-01-31T12:00:00Z, from 1678 to 2262")
-        return instant
+        return time_ns
 
-    def fail(self, key: str, found: object, wanted: str) -> Never:
+    def fail(self, key: str, value: object, expected: str) -> Never:
         """Raise InputError for an invalid field."""
-        refuse(self.where(key), found, wanted)
+        reject_field(self.where(key), value, expected)
 
     def _list(self, key: str) -> list[Any]:
         value = self.content.get(key)
@@ -301,12 +301,12 @@ class Fields:
         return value or []
 
 
-def _instant(value: object) -> int | None:
-    match = _INSTANT.fullmatch(value) if isinstance(value, str) else None
+def _parse_timestamp(value: object) -> int | None:
+    match = _TIMESTAMP.fullmatch(value) if isinstance(value, str) else None
     if match is None:
         return None
     try:
-        whole = datetime.fromisoformat((match[1] + match[3]).upper())
+        seconds = datetime.fromisoformat((match[1] + match[3]).upper())
     except ValueError:
         return None
-    return to_ns(whole) + int(((match[2] or "") + "0" * 9)[:9])
+    return to_ns(seconds) + int(((match[2] or "") + "0" * 9)[:9])

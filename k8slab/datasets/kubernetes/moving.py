@@ -25,22 +25,22 @@ _ANNOTATIONS: Final = {
 _EXPENDABLE: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 
 
-def moving_labels(one: ApiObject) -> dict[str, str]:
+def disruption_properties(obj: ApiObject) -> dict[str, str]:
     """Return the disruption-related properties of a pod or node as labels."""
-    notes = one.metadata.child("annotations") if one.metadata.get("annotations") else None
-    said = {key: notes.get(key) for key in _ANNOTATIONS[one.kind]} if notes is not None else {}
-    found = {key: str(value).lower() for key, value in said.items() if value is not None}
-    volumes = one.spec.get("volumes")
-    local = list(filter(_is_local, volumes)) if one.kind == "Pod" and isinstance(volumes, list) else []
+    annotations = obj.metadata.child("annotations") if obj.metadata.get("annotations") else None
+    values = {key: annotations.get(key) for key in _ANNOTATIONS[obj.kind]} if annotations is not None else {}
+    labels = {key: str(value).lower() for key, value in values.items() if value is not None}
+    volumes = obj.spec.get("volumes")
+    local = list(filter(_is_local, volumes)) if obj.kind == "Pod" and isinstance(volumes, list) else []
     if local:
-        expendable = str(notes.get(_EXPENDABLE) or "").split(",") if notes is not None else []
+        expendable = str(annotations.get(_EXPENDABLE) or "").split(",") if annotations is not None else []
         if any(volume.get("name") not in expendable for volume in local):
-            found[LOCAL_STORAGE] = "true"
-    if one.kind == "Pod" and one.status.get("qosClass") == GUARANTEED:
-        found[QOS] = GUARANTEED
-    if one.kind == "Pod" and scheduler_of(one) != DEFAULT_SCHEDULER:
-        found[SCHEDULER_NAME] = scheduler_of(one)
-    return found
+            labels[LOCAL_STORAGE] = "true"
+    if obj.kind == "Pod" and obj.status.get("qosClass") == GUARANTEED:
+        labels[QOS] = GUARANTEED
+    if obj.kind == "Pod" and scheduler_of(obj) != DEFAULT_SCHEDULER:
+        labels[SCHEDULER_NAME] = scheduler_of(obj)
+    return labels
 
 
 def _is_local(volume: Any) -> bool:

@@ -8,7 +8,7 @@ from typing import Final
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
-from k8slab.domain.api_parsing import describe, equality_of, selector_of
+from k8slab.domain.api_parsing import describe, parse_match_labels, parse_selector
 from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 from k8slab.errors import InputError
@@ -19,50 +19,50 @@ _INT32: Final = 2**31 - 1
 def api_objects(dump: Dump) -> ApiObjects:
     """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid one."""
     return ApiObjects(
-        namespaces={one.name: one.labels for one in dump.of("Namespace")},
-        services=tuple(Service(one.namespace, one.name, _labels_alone(one)) for one in dump.of("Service")),
+        namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
+        services=tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in dump.of("Service")),
         controllers=tuple(_controllers(dump)),
-        budgets=tuple(_budget(one) for one in dump.of("PodDisruptionBudget")),
+        budgets=tuple(_budget(obj) for obj in dump.of("PodDisruptionBudget")),
     )
 
 
 def _controllers(dump: Dump) -> Iterator[Controller]:
     for kind, read in (
-        ("ReplicationController", _labels_alone),
+        ("ReplicationController", _equality_selector),
         ("ReplicaSet", _selector),
         ("StatefulSet", _selector),
     ):
-        for one in dump.of(kind):
-            yield Controller(one.namespace, Owner(API_VERSIONS[kind], kind, one.name), read(one))
+        for obj in dump.of(kind):
+            yield Controller(obj.namespace, Owner(API_VERSIONS[kind], kind, obj.name), read(obj))
 
 
-def _budget(one: ApiObject) -> DisruptionBudget:
+def _budget(obj: ApiObject) -> DisruptionBudget:
     return DisruptionBudget(
-        one.namespace,
-        one.name,
-        _selector(one),
-        allowed=one.status.whole("disruptionsAllowed", 0, _INT32, 0),
-        disrupted=tuple(sorted(one.status.inside("disruptedPods").content)),
-        spec=_budget_spec(one),
+        obj.namespace,
+        obj.name,
+        _selector(obj),
+        allowed=obj.status.integer("disruptionsAllowed", 0, _INT32, 0),
+        disrupted=tuple(sorted(obj.status.inside("disruptedPods").content)),
+        spec=_budget_spec(obj),
     )
 
 
-def _budget_spec(one: ApiObject) -> BudgetSpec:
-    asked = {key: one.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
-    for key, value in asked.items():
+def _budget_spec(obj: ApiObject) -> BudgetSpec:
+    settings = {key: obj.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
+    for key, value in settings.items():
         if describe(value) != repr(value):
-            one.spec.fail(key, value, "a number, a percentage or a policy name")
+            obj.spec.fail(key, value, "a number, a percentage or a policy name")
     try:
-        return BudgetSpec(*asked.values())
+        return BudgetSpec(*settings.values())
     except InputError as error:
-        raise InputError(f"{one}: {error}") from None
+        raise InputError(f"{obj}: {error}") from None
 
 
-def _selector(one: ApiObject) -> Selector | None:
-    return selector_of(one.spec.get("selector"), one.spec.where("selector"))
+def _selector(obj: ApiObject) -> Selector | None:
+    return parse_selector(obj.spec.get("selector"), obj.spec.where("selector"))
 
 
-def _labels_alone(one: ApiObject) -> Selector | None:
+def _equality_selector(obj: ApiObject) -> Selector | None:
     """Parse an equality-based selector, as used by Services and ReplicationControllers."""
-    found = one.spec.get("selector")
-    return None if found is None else equality_of(found, one.spec.where("selector"))
+    selector = obj.spec.get("selector")
+    return None if selector is None else parse_match_labels(selector, obj.spec.where("selector"))

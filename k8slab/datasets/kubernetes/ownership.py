@@ -8,7 +8,7 @@ from typing import Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import owner_of
-from k8slab.domain.api_parsing import equality_of, selector_of
+from k8slab.domain.api_parsing import parse_match_labels, parse_selector
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.selectors import selects
 
@@ -20,14 +20,14 @@ TEMPLATE_HASH: Final = "pod-template-hash"
 def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, list[ApiObject]]:
     """Return the pods of each top-level controller. A Deployment stands for its ReplicaSets."""
     owned: dict[ApiObject, list[ApiObject]] = {
-        one: [] for kind in CONTROLLER_KINDS for one in dump.of(kind) if _top_level(dump, one) is one
+        obj: [] for kind in CONTROLLER_KINDS for obj in dump.of(kind) if _top_level(dump, obj) is obj
     }
     if not owned:
         return owned
     adopters: defaultdict[str, list[tuple[ApiObject, Selector]]] = defaultdict(list)
-    for one in owned:
-        if one.spec.get("template") and (selector := _selector(one)):
-            adopters[one.namespace].append((one, selector))
+    for obj in owned:
+        if obj.spec.get("template") and (selector := _selector(obj)):
+            adopters[obj.namespace].append((obj, selector))
     by_owner: dict[tuple[str, str, str], ApiObject | None] = {}
     for pod in pods:
         if owner := owner_of(pod):
@@ -46,7 +46,7 @@ def _selector(controller: ApiObject) -> Selector | None:
     selector, where = controller.spec.get("selector"), controller.spec.where("selector")
     if selector is None:
         return None
-    return equality_of(selector, where) if controller.kind == "ReplicationController" else selector_of(selector, where)
+    return parse_match_labels(selector, where) if controller.kind == "ReplicationController" else parse_selector(selector, where)
 
 
 def _top_level(dump: Dump, controller: ApiObject) -> ApiObject:

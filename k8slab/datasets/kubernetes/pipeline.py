@@ -9,7 +9,7 @@ from typing import Final, Literal, Never
 
 from k8slab.datasets import _parts
 from k8slab.datasets.kubernetes.admission import Admission
-from k8slab.datasets.kubernetes.columns import Columns, Nodes, assigned_pod_columns, node_table, pod_columns
+from k8slab.datasets.kubernetes.columns import Columns, NodeSource, assigned_pod_columns, node_table, pod_columns
 from k8slab.datasets.kubernetes.controllers import expand_controllers
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -18,10 +18,10 @@ from k8slab.datasets.kubernetes.pods import (
     DEFAULT_SCHEDULER,
     PodReader,
     is_finished,
+    is_pending,
     node_of,
     nominated_node,
     scheduler_of,
-    waits,
 )
 from k8slab.datasets.kubernetes.selection import in_arrival_order, pending_pods, report_unmodeled
 from k8slab.datasets.kubernetes.sources import Source
@@ -48,31 +48,31 @@ def gc_paused() -> Iterator[None]:
             gc.enable()
 
 
-def resolve_pods(dump: Dump, nodes: Nodes) -> list[ApiObject]:
+def resolve_pods(dump: Dump, nodes: NodeSource) -> list[ApiObject]:
     """Return all pods after controller expansion and admission."""
     pods = list(Admission(dump).admit(expand_controllers(dump, nodes)))
     dump.report.add("finished", count=sum(map(is_finished, pods)))
     return pods
 
 
-def assign_pods(dump: Dump, nodes: Nodes, pods: list[ApiObject]) -> Columns:
+def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns:
     """Return the cluster columns that depend on the pods and on other objects than nodes."""
     names = set(nodes.names)
     unfinished = [pod for pod in pods if not is_finished(pod)]
-    bound, waiting, lost = [], [], []
+    bound, unbound, orphaned = [], [], []
     for pod in unfinished:
         if (node := node_of(pod)) in names:
             bound.append(pod)
         elif node:
-            lost.append(pod)
+            orphaned.append(pod)
             dump.report.add("missing-node", node, pod.count)
         else:
-            waiting.append(pod)
-    nominated = [pod for pod in waiting if nominated_node(pod) in names]
-    skipped = _passed_over(
-        (count_pods(waiting) - len(nominated), "pod", " without a node"),
+            unbound.append(pod)
+    nominated = [pod for pod in unbound if nominated_node(pod) in names]
+    skipped = _describe_skipped(
+        (count_pods(unbound) - len(nominated), "pod", " without a node"),
         (len(pods) - len(unfinished), "finished pod", ""),
-        (count_pods(lost), "pod", " on nodes that are not in it"),
+        (count_pods(orphaned), "pod", " on nodes that are not in it"),
         (dump.others.total(), "object", f" of other kinds ({', '.join(sorted(dump.others))})"),
     )
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
@@ -86,10 +86,10 @@ def cluster_columns(source: Source) -> Columns:
     """Return the columns for Cluster.from_kubernetes. "bound" and "nominated" hold workload columns or None."""
     dump = Dump.read(source)
     if not dump.of("Node"):
-        refuse_without_nodes(dump)
+        raise_no_nodes(dump)
     nodes = node_table(dump.of("Node"))
     columns = assign_pods(dump, nodes, resolve_pods(dump, nodes))
-    allocatable = _parts.widened(nodes.allocatable, nodes.schema, columns["schema"])
+    allocatable = _parts.widen(nodes.allocatable, nodes.schema, columns["schema"])
     return {**vars(nodes), **columns, "allocatable": allocatable, "notices": dump.report.notices()}
 
 
@@ -98,10 +98,10 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     """Return the columns for Workload.from_kubernetes."""
     if which not in _WHICH:
         raise InputError(f'which={which!r}: expected "pending", "all" or "given"')
-    dump, what = Dump.read(source), _WHICH[which]
+    dump, noun = Dump.read(source), _WHICH[which]
     nodes = node_table(dump.of("Node") if dump.of("DaemonSet") else [])
     all_pods = resolve_pods(dump, nodes)
-    candidates = [pod for pod in all_pods if (waits(pod) if which == "pending" else not is_finished(pod))]
+    candidates = [pod for pod in all_pods if (is_pending(pod) if which == "pending" else not is_finished(pod))]
     names = {scheduler} if scheduler and isinstance(scheduler, str) else set(scheduler or ())
     if which == "pending":
         names = names or {DEFAULT_SCHEDULER}
@@ -111,15 +111,15 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
         pods = pods if which == "given" else in_arrival_order(pods)
     others = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - names)) if names else ""
     if not pods and others:
-        wanted = " or ".join(map(repr, sorted(names)))
-        raise InputError(f"{dump.origin}: no {what}s of scheduler {wanted} in it, only of {others}")
+        requested = " or ".join(map(repr, sorted(names)))
+        raise InputError(f"{dump.origin}: no {noun}s of scheduler {requested} in it, only of {others}")
     if not pods:
-        refuse_without_pods(dump, f"{what}s")
-    skipped = _passed_over(
-        (count_pods(candidates) - count_pods(pods), what, f" of other schedulers ({others})"),
+        raise_no_pods(dump, f"{noun}s")
+    skipped = _describe_skipped(
+        (count_pods(candidates) - count_pods(pods), noun, f" of other schedulers ({others})"),
         (count_pods(all_pods) - count_pods(candidates), "other pod", ""),
     )
-    description = f"{dump.origin}: {counted(count_pods(pods), what)}{skipped}"
+    description = f"{dump.origin}: {counted(count_pods(pods), noun)}{skipped}"
     columns = pod_columns(pods, PodReader(keep_node=which == "given"), description)
     report_unmodeled(pods, nodes, dump.report)
     return {**columns, "notices": dump.report.notices()}
@@ -130,17 +130,17 @@ def count_pods(pods: Iterable[ApiObject]) -> int:
     return sum(pod.count for pod in pods)
 
 
-def refuse_without_nodes(dump: Dump) -> Never:
+def raise_no_nodes(dump: Dump) -> Never:
     """Raise the error for a cluster input that has no nodes."""
-    raise InputError(f"{dump.origin}: no nodes in it ({dump.found()}); expected `kubectl get nodes,pods -A -o json`")
+    raise InputError(f"{dump.origin}: no nodes in it ({dump.describe_counts()}); expected `kubectl get nodes,pods -A -o json`")
 
 
-def refuse_without_pods(dump: Dump, what: str, remedy: str = "") -> Never:
+def raise_no_pods(dump: Dump, noun: str, remedy: str = "") -> Never:
     """Raise the error for an input that has no pods to place, with the notices that may explain why."""
     reasons = "".join(f" {notice}" for notice in dump.report.notices())
-    raise InputError(f"{dump.origin}: no {what} in it ({dump.found()}).{reasons} {remedy}".rstrip())
+    raise InputError(f"{dump.origin}: no {noun} in it ({dump.describe_counts()}).{reasons} {remedy}".rstrip())
 
 
-def _passed_over(*counts: tuple[int, str, str]) -> str:
-    text = ", ".join(counted(count, what) + where for count, what, where in counts if count)
+def _describe_skipped(*counts: tuple[int, str, str]) -> str:
+    text = ", ".join(counted(count, noun) + where for count, noun, where in counts if count)
     return f"; skipped {text}" if text else ""

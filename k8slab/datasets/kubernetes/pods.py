@@ -10,13 +10,13 @@ from k8slab.datasets.kubernetes.devices import pod_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
-    assumed,
+    default_adjustments,
     is_sidecar,
     pod_adjustments,
     pod_request,
     resize_is_infeasible,
 )
-from k8slab.domain.api_parsing import node_term_of, node_terms_of, selector_of, spread_constraint_of
+from k8slab.domain.api_parsing import parse_node_term, parse_node_terms, parse_selector, parse_spread_constraint
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Toleration, Tolerations
 from k8slab.domain.pod_spec import (
     Adjustment,
@@ -43,7 +43,7 @@ _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _LARGEST_WEIGHT: Final = 100
 _INT32: Final = 2**31 - 1
-_STAYS, _DELETED, _PREEMPTED = range(len(LEAVING))
+_NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
 
 
 def node_of(pod: ApiObject) -> str:
@@ -56,7 +56,7 @@ def is_finished(pod: ApiObject) -> bool:
     return pod.status.get("phase") in _FINISHED
 
 
-def waits(pod: ApiObject) -> bool:
+def is_pending(pod: ApiObject) -> bool:
     """Return whether a pod is ready to be scheduled: not bound, finished, terminating or gated."""
     held = pod.metadata.get("deletionTimestamp") or pod.spec.get("schedulingGates")
     return not (is_finished(pod) or node_of(pod) or held)
@@ -74,18 +74,18 @@ def nominated_node(pod: ApiObject) -> str:
 
 def priority(pod: ApiObject) -> int:
     """Return a pod's priority, or 0 if it is not set."""
-    found = pod.spec.get("priority")
-    if found is None:
+    value = pod.spec.get("priority")
+    if value is None:
         return 0
-    if isinstance(found, bool) or not isinstance(found, int) or not -(2**31) <= found <= _INT32:
-        pod.spec.fail("priority", found, "a 32-bit integer")
-    return int(found)
+    if isinstance(value, bool) or not isinstance(value, int) or not -(2**31) <= value <= _INT32:
+        pod.spec.fail("priority", value, "a 32-bit integer")
+    return int(value)
 
 
-def leaving(pod: ApiObject) -> int:
+def termination_code(pod: ApiObject) -> int:
     """Return whether and why a pod is terminating, as an index into `LEAVING`."""
     if not pod.metadata.get("deletionTimestamp"):
-        return _STAYS
+        return _NOT_TERMINATING
     # Like kube-scheduler, use only the first such condition.
     targets = [c for c in pod.status.items("conditions") if c.text("type") == "DisruptionTarget"]
     preempted = targets and (targets[0].text("status"), targets[0].text("reason")) == ("True", "PreemptionByScheduler")
@@ -94,12 +94,12 @@ def leaving(pod: ApiObject) -> int:
 
 def started_ns(pod: ApiObject) -> int:
     """Return a pod's start time in nanoseconds, or NOT_STARTED."""
-    instant = pod.status.instant("startTime")
-    return NOT_STARTED if instant is None else instant
+    start_ns = pod.status.timestamp_ns("startTime")
+    return NOT_STARTED if start_ns is None else start_ns
 
 
 @dataclass(frozen=True)
-class Said:
+class ParsedPod:
     """The parsed requests, constraints and tolerations of one pod."""
 
     request: Amounts
@@ -121,18 +121,18 @@ class PodReader:
         self._specs: dict[str, PodSpec] = {}
         self._tolerations: dict[str, Tolerations] = {}
 
-    def read(self, pod: ApiObject) -> Said:
+    def read(self, pod: ApiObject) -> ParsedPod:
         """Parse a pod. Raises InputError, naming object and field, for values that an API server would reject."""
         containers = pod.spec.items("containers"), pod.spec.items("initContainers")
-        request, adjustments = _once(self._requests, _asked(pod, *containers), lambda: self._request(pod))
+        request, adjustments = _cached(self._requests, _request_key(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
         is_new = not pod.is_live
-        key = repr((_worded(pod, is_new, *containers), adjustments, node))
-        spec = _once(self._specs, key, lambda: _spec(pod, adjustments, node, is_new=is_new))
+        key = repr((_spec_key(pod, is_new, *containers), adjustments, node))
+        spec = _cached(self._specs, key, lambda: _spec(pod, adjustments, node, is_new=is_new))
         tolerated = repr(pod.spec.get("tolerations"))
-        tolerations = _once(self._tolerations, tolerated, lambda: _tolerations(pod))
+        tolerations = _cached(self._tolerations, tolerated, lambda: _tolerations(pod))
         gpus = pod_gpus(pod)
-        return Said({**request, **gpus} if gpus else request, spec, tolerations)
+        return ParsedPod({**request, **gpus} if gpus else request, spec, tolerations)
 
     def _request(self, pod: ApiObject) -> tuple[Amounts, tuple[Adjustment, ...]]:
         request = pod_request(pod, bound=self._bound)
@@ -153,33 +153,33 @@ def template_spec(
     for key in spec:
         if key not in TEMPLATE_KEYS:
             raise UnknownName("key of a template's spec", key, TEMPLATE_KEYS)
-    return _spec(ApiObject(kind, {"metadata": metadata, "spec": spec}), assumed(requests), "", is_new=True)
+    return _spec(ApiObject(kind, {"metadata": metadata, "spec": spec}), default_adjustments(requests), "", is_new=True)
 
 
-def _once(known: dict[str, T], worded: str, read: Callable[[], T]) -> T:
-    found = known.get(worded)
-    if found is None:
-        found = known[worded] = read()
-    return found
+def _cached(cache: dict[str, T], key: str, read: Callable[[], T]) -> T:
+    value = cache.get(key)
+    if value is None:
+        value = cache[key] = read()
+    return value
 
 
-def _asked(pod: ApiObject, *containers: list[Fields]) -> str:
+def _request_key(pod: ApiObject, *containers: list[Fields]) -> str:
     """Return a cache key of all fields that determine a pod's request. It omits per-pod fields such as volume names."""
     statuses = pod.status.items("containerStatuses"), pod.status.items("initContainerStatuses")
     parts = (
-        [[(c.get("name"), c.get("restartPolicy"), c.get("resources")) for c in some] for some in containers],
-        [[(s.get("name"), s.get("resources"), s.get("allocatedResources")) for s in some] for some in statuses],
+        [[(c.get("name"), c.get("restartPolicy"), c.get("resources")) for c in group] for group in containers],
+        [[(s.get("name"), s.get("resources"), s.get("allocatedResources")) for s in group] for group in statuses],
         (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod), pod.has_uid),
     )
     return repr(parts)
 
 
-def _worded(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:
+def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:
     """Return a cache key of all fields that determine the rest of a pod's spec."""
     fields = ("nodeSelector", "affinity", "topologySpreadConstraints", "schedulingGates", "preemptionPolicy")
     return (
         [pod.spec.get(field) for field in fields],
-        [[(c.get("restartPolicy"), c.get("image"), c.get("ports")) for c in some] for some in containers],
+        [[(c.get("restartPolicy"), c.get("image"), c.get("ports")) for c in group] for group in containers],
         pod.metadata.get("ownerReferences"),
         nominated_node(pod),
         pod.namespace if pod.spec.get("affinity") else None,
@@ -192,20 +192,20 @@ def _worded(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[An
 def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *, is_new: bool = False) -> PodSpec:
     """Build a PodSpec. `is_new` means that no API server has merged the pod's label keys into its selectors."""
     affinity = pod.spec.inside("affinity")
-    node, near, far = (affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity"))
+    node, pod_affinity, anti_affinity = (affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity"))
     return PodSpec(
         node_name=node_name,
         node_selector=tuple(sorted((pod.spec.pairs("nodeSelector") or {}).items())),
-        node_required=node_terms_of(node.get(_REQUIRED), node.where(_REQUIRED)),
+        node_required=parse_node_terms(node.get(_REQUIRED), node.where(_REQUIRED)),
         node_preferred=tuple(_preferred_nodes(node)),
-        affinity=tuple(_pod_term(term, is_new) for term in near.items(_REQUIRED)),
-        anti_affinity=tuple(_pod_term(term, is_new) for term in far.items(_REQUIRED)),
-        near_preferred=tuple(_preferred_pods(near, is_new)),
-        far_preferred=tuple(_preferred_pods(far, is_new)),
+        affinity=tuple(_pod_term(term, is_new) for term in pod_affinity.items(_REQUIRED)),
+        anti_affinity=tuple(_pod_term(term, is_new) for term in anti_affinity.items(_REQUIRED)),
+        near_preferred=tuple(_preferred_pods(pod_affinity, is_new)),
+        far_preferred=tuple(_preferred_pods(anti_affinity, is_new)),
         spread=tuple(_spread(constraint) for constraint in pod.spec.items("topologySpreadConstraints")),
         ports=tuple(_host_ports(pod)),
         images=_images(pod),
-        gates=tuple(gate.named("name") for gate in pod.spec.items("schedulingGates")),
+        gates=tuple(gate.required_text("name") for gate in pod.spec.items("schedulingGates")),
         may_preempt=pod.spec.choice("preemptionPolicy", ("PreemptLowerPriority", "Never"), "") != "Never",
         owner=owner_of(pod),
         nominated_to=nominated_node(pod),
@@ -215,48 +215,48 @@ def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *
 
 def _preferred_nodes(node: Fields) -> Iterator[tuple[int, NodeTerm]]:
     for preferred in node.items(_PREFERRED):
-        term = node_term_of(preferred.inside("preference").content, preferred.where("preference"))
-        yield preferred.whole("weight", 0, _LARGEST_WEIGHT, 0), term
+        term = parse_node_term(preferred.inside("preference").content, preferred.where("preference"))
+        yield preferred.integer("weight", 0, _LARGEST_WEIGHT, 0), term
 
 
 def _preferred_pods(pods: Fields, is_new: bool) -> Iterator[tuple[int, PodTerm]]:
     for preferred in pods.items(_PREFERRED):
-        yield preferred.whole("weight", 0, _LARGEST_WEIGHT, 0), _pod_term(preferred.inside("podAffinityTerm"), is_new)
+        yield preferred.integer("weight", 0, _LARGEST_WEIGHT, 0), _pod_term(preferred.inside("podAffinityTerm"), is_new)
 
 
 def _pod_term(term: Fields, is_new: bool) -> PodTerm:
     selector = _selector(term, "labelSelector")
     # For a live pod, the API server has already merged these keys into the selector.
     if is_new and selector is not None:
-        selector = (*selector, *_folded(term, "matchLabelKeys", "In"), *_folded(term, "mismatchLabelKeys", "NotIn"))
-    namespaces, among = term.texts("namespaces"), _selector(term, "namespaceSelector")
-    if not namespaces and among is None:
-        namespaces = (term.whose.namespace,)
+        selector = (*selector, *_label_key_requirements(term, "matchLabelKeys", "In"), *_label_key_requirements(term, "mismatchLabelKeys", "NotIn"))
+    namespaces, namespace_selector = term.texts("namespaces"), _selector(term, "namespaceSelector")
+    if not namespaces and namespace_selector is None:
+        namespaces = (term.owner.namespace,)
     return PodTerm(
-        topology_key=term.named("topologyKey"),
+        topology_key=term.required_text("topologyKey"),
         selector=selector,
         namespaces=tuple(sorted(set(namespaces))),
-        among=among,
+        among=namespace_selector,
     )
 
 
 def _selector(fields: Fields, key: str) -> Selector | None:
-    return selector_of(fields.get(key), fields.where(key))
+    return parse_selector(fields.get(key), fields.where(key))
 
 
 def _spread(fields: Fields) -> SpreadConstraint:
-    fields.named("topologyKey")
-    folded = _folded(fields, "matchLabelKeys", "In")
-    constraint = spread_constraint_of(fields.content, f"{fields.whose}: {fields.path}")
+    fields.required_text("topologyKey")
+    merged = _label_key_requirements(fields, "matchLabelKeys", "In")
+    constraint = parse_spread_constraint(fields.content, f"{fields.owner}: {fields.path}")
     if constraint.selector is None:
         return constraint
     # The API server may have merged them already.
-    return replace(constraint, selector=tuple(dict.fromkeys((*constraint.selector, *folded))))
+    return replace(constraint, selector=tuple(dict.fromkeys((*constraint.selector, *merged))))
 
 
-def _folded(fields: Fields, key: str, operator: str) -> Selector:
+def _label_key_requirements(fields: Fields, key: str, operator: str) -> Selector:
     """Convert label keys to requirements on the pod's own values. Keys that the pod lacks are ignored."""
-    labels = fields.whose.labels
+    labels = fields.owner.labels
     return tuple(Requirement(name, operator, (labels[name],)) for name in fields.texts(key) if name in labels)
 
 
@@ -269,9 +269,9 @@ def _host_ports(pod: ApiObject) -> Iterator[HostPort]:
     sidecars = [container for container in pod.spec.items("initContainers") if is_sidecar(container)]
     for container in (*pod.spec.items("containers"), *sidecars):
         for port in container.items("ports"):
-            number = port.whole("hostPort", 0, 65535, 0)
+            number = port.integer("hostPort", 0, 65535, 0)
             if not number and _defaults_host_ports(pod):
-                number = port.whole("containerPort", 0, 65535, 0)
+                number = port.integer("containerPort", 0, 65535, 0)
             protocol = port.choice("protocol", ("TCP", "UDP", "SCTP"), "TCP")
             if number:
                 yield HostPort(number, protocol, port.text("hostIP") or "0.0.0.0")
@@ -287,7 +287,7 @@ def owner_of(pod: ApiObject) -> Owner | None:
     """Return the controller that owns a pod or another object."""
     for owner in pod.metadata.items("ownerReferences"):
         if owner.flag("controller"):
-            return Owner(owner.named("apiVersion"), owner.named("kind"), owner.named("name"))
+            return Owner(owner.required_text("apiVersion"), owner.required_text("kind"), owner.required_text("name"))
     return None
 
 
@@ -299,7 +299,7 @@ def _tolerations(pod: ApiObject) -> Tolerations:
             t.text("value"),
             t.choice("effect", EFFECTS, ""),
             # A negative value means 0.
-            None if t.get("tolerationSeconds") is None else max(0, t.whole("tolerationSeconds", -(2**63), 2**63 - 1)),
+            None if t.get("tolerationSeconds") is None else max(0, t.integer("tolerationSeconds", -(2**63), 2**63 - 1)),
         )
         for t in pod.spec.items("tolerations")
         if t.get("operator") not in ("Lt", "Gt")  # these alpha operators are not modeled and tolerate nothing

@@ -36,7 +36,7 @@ def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report
     # An autoscaler leaves a target with 0 replicas alone.
     if autoscaler is None or controller.is_live or not replicas:
         return replicas
-    maximum = autoscaler.spec.whole("maxReplicas", 1, _INT32, _INT32)
+    maximum = autoscaler.spec.integer("maxReplicas", 1, _INT32, _INT32)
     bounded = min(max(replicas, _replica_count(autoscaler.spec, "minReplicas")), maximum)
     if bounded != replicas:
         report.add("autoscaled", f"{controller.title} ({replicas:,} to {bounded:,})")
@@ -46,11 +46,11 @@ def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report
 def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
     """Return the number of pods that a Job runs at once, given those that have succeeded."""
     parallelism = _replica_count(job.spec, "parallelism")
-    recorded = (job.previous or job).status.whole("succeeded", 0, _INT32, 0)
+    recorded = (job.previous or job).status.integer("succeeded", 0, _INT32, 0)
     succeeded = max(recorded, sum(pod.status.get("phase") == "Succeeded" for pod in pods))
     if job.spec.get("completions") is None:
         return 0 if succeeded else parallelism
-    return max(0, min(parallelism, job.spec.whole("completions", 0, _INT32) - succeeded))
+    return max(0, min(parallelism, job.spec.integer("completions", 0, _INT32) - succeeded))
 
 
 def _has_condition(controller: ApiObject, *types: str) -> bool:
@@ -60,4 +60,4 @@ def _has_condition(controller: ApiObject, *types: str) -> bool:
 
 def _replica_count(spec: Fields, key: str) -> int:
     limits.REPLICAS.check(spec.get(key), spec.where(key))
-    return spec.whole(key, 0, limits.REPLICAS.maximum, 1)
+    return spec.integer(key, 0, limits.REPLICAS.maximum, 1)

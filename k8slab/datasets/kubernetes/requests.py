@@ -12,7 +12,7 @@ from collections.abc import Container, Mapping
 from fractions import Fraction
 from typing import Final, TypeAlias
 
-from k8slab.datasets.kubernetes.fields import ApiObject, Exact, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.domain.pod_spec import Adjustment
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
@@ -22,7 +22,7 @@ Amounts: TypeAlias = dict[str, int]
 
 _LIMIT: Final = 2**63
 # kube-scheduler's defaults for a container without a request.
-_ASSUMED: Final[Exact] = {CPU: Fraction(100, 1000), MEMORY: Fraction(200 * 2**20)}
+_DEFAULT_REQUESTS: Final[ExactAmounts] = {CPU: Fraction(100, 1000), MEMORY: Fraction(200 * 2**20)}
 
 
 def pod_request(pod: ApiObject, *, bound: bool) -> Amounts:
@@ -37,32 +37,32 @@ def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
     """Return the offsets from `request` that apply in node accounting and scoring."""
     held = pod_total(pod, reported=True)
     # A quirk of v1.34: this one vector ignores pod-level resources.
-    scored = _rounded(pod, pod_total(pod, assumed=_ASSUMED, pod_level=False))
+    scored = _rounded(pod, pod_total(pod, defaults=_DEFAULT_REQUESTS, pod_level=False))
     # With pod-level requests, a default applies only to resources that neither the pod nor a container requests.
-    left = {resource: least for resource, least in _ASSUMED.items() if resource not in held}
-    nonzero = _rounded(pod, pod_total(pod, reported=True, assumed=left if _pod_level(pod) else _ASSUMED))
-    taken = _rounded(pod, held)
+    unrequested = {resource: default for resource, default in _DEFAULT_REQUESTS.items() if resource not in held}
+    nonzero = _rounded(pod, pod_total(pod, reported=True, defaults=unrequested if _pod_level(pod) else _DEFAULT_REQUESTS))
+    held_amounts = _rounded(pod, held)
     adjusted = []
-    for resource in sorted({*request, *taken, *scored} - {PODS}):
+    for resource in sorted({*request, *held_amounts, *scored} - {PODS}):
         base = request.get(resource, 0)
-        more = Adjustment(
+        adjustment = Adjustment(
             resource,
-            held=taken.get(resource, 0) - base,
-            nonzero=nonzero.get(resource, 0) - base if resource in _ASSUMED else 0,
+            held=held_amounts.get(resource, 0) - base,
+            nonzero=nonzero.get(resource, 0) - base if resource in _DEFAULT_REQUESTS else 0,
             scored=scored.get(resource, 0) - base,
         )
-        if more != Adjustment(resource):
-            adjusted.append(more)
+        if adjustment != Adjustment(resource):
+            adjusted.append(adjustment)
     return tuple(adjusted)
 
 
-def assumed(named: Container[str]) -> tuple[Adjustment, ...]:
+def default_adjustments(named: Container[str]) -> tuple[Adjustment, ...]:
     """Return the adjustments of a single-container pod that requests only the named resources."""
-    missing = {name: amount(name, least) for name, least in _ASSUMED.items() if name not in named}
+    missing = {name: amount(name, default) for name, default in _DEFAULT_REQUESTS.items() if name not in named}
     return tuple(Adjustment(name, nonzero=missing[name], scored=missing[name]) for name in sorted(missing))
 
 
-def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None = None, pod_level: bool = True) -> Exact:
+def pod_total(pod: ApiObject, *, reported: bool = False, defaults: ExactAmounts | None = None, pod_level: bool = True) -> ExactAmounts:
     """Return a pod's exact request vector.
 
     reported : include the resources that the kubelet reports
@@ -71,29 +71,29 @@ def pod_total(pod: ApiObject, *, reported: bool = False, assumed: Exact | None =
     """
     statuses = _reported(pod) if reported else {}
     infeasible = reported and resize_is_infeasible(pod)
-    total: Exact = {}
+    total: ExactAmounts = {}
     for container in pod.spec.items("containers"):
-        _add(total, _container_request(container, statuses, infeasible, assumed))
-    sidecars: Exact = {}
-    peak: Exact = {}
+        _add(total, _container_request(container, statuses, infeasible, defaults))
+    sidecars: ExactAmounts = {}
+    peak: ExactAmounts = {}
     for container in pod.spec.items("initContainers"):
         if is_sidecar(container):  # keeps running alongside all later containers
-            request = _container_request(container, statuses, infeasible, assumed)
+            request = _container_request(container, statuses, infeasible, defaults)
             _add(total, request)
             _add(sidecars, request)
             level = sidecars
         else:
-            level = _container_request(container, {}, False, assumed)
+            level = _container_request(container, {}, False, defaults)
             _add(level, sidecars)
-        _raise_to(peak, level)
-    _raise_to(total, peak)
+        _update_max(peak, level)
+    _update_max(total, peak)
     if pod_level:
         total |= _pod_level(pod, total)
     _add(total, as_stored(pod, pod.spec.quantities("overhead")))
     return total
 
 
-def counts(resource: str) -> bool:
+def is_tracked_resource(resource: str) -> bool:
     """Return whether kube-scheduler tracks a resource of this name."""
     return (
         resource in (CPU, MEMORY, PODS, "ephemeral-storage")
@@ -103,11 +103,11 @@ def counts(resource: str) -> bool:
     )
 
 
-def whole_amount(whose: ApiObject, resource: str, exact: Fraction) -> int:
+def integer_amount(owner: ApiObject, resource: str, exact: Fraction) -> int:
     """Convert an exact amount to an integer, rounding up."""
     number = amount(resource, exact)
     if number >= _LIMIT:
-        raise InputError(f"{whose}: {number:,} of {resource}; expected less than 2^63")
+        raise InputError(f"{owner}: {number:,} of {resource}; expected less than 2^63")
     return number
 
 
@@ -123,16 +123,16 @@ def resize_is_infeasible(pod: ApiObject) -> bool:
 
 
 def _container_request(
-    container: Fields, statuses: Mapping[str, Fields], infeasible: bool, assumed: Exact | None
-) -> Exact:
-    asked = effective_requests(container.inside("resources"))
+    container: Fields, statuses: Mapping[str, Fields], infeasible: bool, defaults: ExactAmounts | None
+) -> ExactAmounts:
+    requests = effective_requests(container.inside("resources"))
     status = statuses.get(container.text("name"))
     if status is not None:
         if infeasible:
-            asked = {}
-        _raise_to(asked, status.inside("resources").quantities("requests"))
-        _raise_to(asked, status.quantities("allocatedResources"))
-    return {**assumed, **asked} if assumed else asked
+            requests = {}
+        _update_max(requests, status.inside("resources").quantities("requests"))
+        _update_max(requests, status.quantities("allocatedResources"))
+    return {**defaults, **requests} if defaults else requests
 
 
 def _reported(pod: ApiObject) -> dict[str, Fields]:
@@ -142,38 +142,38 @@ def _reported(pod: ApiObject) -> dict[str, Fields]:
     return {name: status for name, status in by_name.items() if status.get("resources") is not None}
 
 
-def effective_requests(resources: Fields, named: Container[str] = ()) -> Exact:
+def effective_requests(resources: Fields, excluded: Container[str] = ()) -> ExactAmounts:
     """Return the requests, defaulting missing ones to their limits as the API server does.
 
     excluded : the resources whose limits are not used as defaults
     """
-    asked, limits = resources.quantities("requests"), resources.inside("limits")
-    asked |= {r: limits.quantity(r) for r in limits.content if r not in asked and r not in named}
-    return as_stored(resources.whose, asked)
+    requests, limits = resources.quantities("requests"), resources.inside("limits")
+    requests |= {r: limits.quantity(r) for r in limits.content if r not in requests and r not in excluded}
+    return as_stored(resources.owner, requests)
 
 
-def as_stored(pod: ApiObject, amounts: Exact) -> Exact:
+def as_stored(pod: ApiObject, amounts: ExactAmounts) -> ExactAmounts:
     """Round each quantity up to a thousandth, unless an API server has already stored the pod."""
     if pod.has_uid:
         return amounts
     return {r: Fraction(math.ceil(v * 1000), 1000) if 1000 % v.denominator else v for r, v in amounts.items()}
 
 
-def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> Exact:
+def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> ExactAmounts:
     """Return the pod-level requests. The pod's limit is no default for cpu or memory that `containers` lists."""
-    asked = effective_requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
-    return {r: value for r, value in asked.items() if r in (CPU, MEMORY) or r.startswith("hugepages-")}
+    requests = effective_requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
+    return {r: value for r, value in requests.items() if r in (CPU, MEMORY) or r.startswith("hugepages-")}
 
 
-def _rounded(pod: ApiObject, exact: Exact) -> Amounts:
-    return {resource: whole_amount(pod, resource, value) for resource, value in exact.items() if counts(resource)}
+def _rounded(pod: ApiObject, exact: ExactAmounts) -> Amounts:
+    return {resource: integer_amount(pod, resource, value) for resource, value in exact.items() if is_tracked_resource(resource)}
 
 
-def _add(total: Exact, more: Exact) -> None:
+def _add(total: ExactAmounts, more: ExactAmounts) -> None:
     for resource, value in more.items():
         total[resource] = total.get(resource, Fraction(0)) + value
 
 
-def _raise_to(total: Exact, least: Exact) -> None:
-    for resource, value in least.items():
+def _update_max(total: ExactAmounts, other: ExactAmounts) -> None:
+    for resource, value in other.items():
         total[resource] = max(total.get(resource, value), value)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
@@ -40,7 +40,7 @@ def pending_pods(pods: list[ApiObject], schedulers: Collection[str], report: Rep
     return in_arrival_order(pending)
 
 
-def movable_pods(pods: list[ApiObject], nodes: Nodes, schedulers: Collection[str], report: Report) -> list[ApiObject]:
+def movable_pods(pods: list[ApiObject], nodes: NodeSource, schedulers: Collection[str], report: Report) -> list[ApiObject]:
     """Return the running pods that could run on another node, in arrival order."""
     movable = []
     for pod in pods:
@@ -64,7 +64,7 @@ def in_arrival_order(pods: Iterable[ApiObject]) -> list[ApiObject]:
     return sorted(pods, key=key)
 
 
-def report_unmodeled(pods: list[ApiObject], nodes: Nodes, report: Report) -> None:
+def report_unmodeled(pods: list[ApiObject], nodes: NodeSource, report: Report) -> None:
     """Report the properties of the pods to place that can make the result differ from a real cluster's."""
     hooks = set()
     for pod in pods:
@@ -72,7 +72,7 @@ def report_unmodeled(pods: list[ApiObject], nodes: Nodes, report: Report) -> Non
             report.add("volumes", pod.title, pod.count)
         if pod.spec.get("resourceClaims"):
             report.add("resource-claims", pod.title, pod.count)
-        if any(one.get("operator") in ("Lt", "Gt") for one in pod.spec.items("tolerations")):
+        if any(toleration.get("operator") in ("Lt", "Gt") for toleration in pod.spec.items("tolerations")):
             report.add("numeric-toleration", pod.title, pod.count)
         missing = [str(key) for key in pod.spec.pairs("nodeSelector") or () if key not in nodes.labels]
         if missing and len(nodes.names):

@@ -10,7 +10,7 @@ from typing import IO, Any, Final, NamedTuple, Never, TypeAlias
 
 from k8slab.datasets.kubernetes.fields import is_object
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.api_parsing import refuse
+from k8slab.domain.api_parsing import reject_field
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import STDIN, read_text, source_name
@@ -124,7 +124,7 @@ def _without_logs(text: str) -> str:
 
 
 def _flatten(documents: list[Any]) -> list[Any]:
-    return [one for entry in documents for one in (_flatten(entry) if isinstance(entry, list) else [entry])]
+    return [document for entry in documents for document in (_flatten(entry) if isinstance(entry, list) else [entry])]
 
 
 def _is_manifest(document: Any) -> bool:
@@ -146,9 +146,9 @@ def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str 
     if content.get("kind"):
         kind, version = content["kind"], content.get("apiVersion") or ""
     if not kind or not isinstance(kind, str):
-        refuse(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
+        reject_field(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
     if not isinstance(version, str):
-        refuse(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
+        reject_field(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
     # A custom kind such as AllowList is not a list.
     if not kind.endswith("List") or ("items" not in content and "." in version):
         yield Item(kind, version, content)

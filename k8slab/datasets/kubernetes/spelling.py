@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.datasets.kubernetes.requests import counts
+from k8slab.datasets.kubernetes.requests import is_tracked_resource
 from k8slab.domain.api_parsing import describe
 
 # Field name -> the schema of its value or of its list items; None if the value is not checked.
@@ -129,12 +129,12 @@ SCHEMAS: Final = {
 }
 
 
-def check_spelling(one: ApiObject, report: Report) -> None:
+def check_spelling(obj: ApiObject, report: Report) -> None:
     """Report an object's unknown fields. The nodes and bound pods of a dump are numerous and already validated."""
-    if one.kind not in SCHEMAS or (one.has_uid and (one.kind == "Node" or one.spec.get("nodeName"))):
+    if obj.kind not in SCHEMAS or (obj.has_uid and (obj.kind == "Node" or obj.spec.get("nodeName"))):
         return
-    for path, hint in _unknown_fields(one.content, SCHEMAS[one.kind]):
-        report.add("unknown-field", f"{path.removeprefix('.')} in {one.title}{hint}")
+    for path, hint in _unknown_fields(obj.content, SCHEMAS[obj.kind]):
+        report.add("unknown-field", f"{path.removeprefix('.')} in {obj.title}{hint}")
 
 
 def _unknown_fields(value: Any, schema: Schema) -> Iterator[tuple[str, str]]:
@@ -148,7 +148,7 @@ def _unknown_fields(value: Any, schema: Schema) -> Iterator[tuple[str, str]]:
             if inner := schema.get(key):
                 for path, hint in _unknown_fields(child, inner):
                     yield f".{key}{path}", hint
-            elif key not in schema and not (schema is _AMOUNTS and counts(str(key))):
+            elif key not in schema and not (schema is _AMOUNTS and is_tracked_resource(str(key))):
                 # Wrong indentation can turn a value into a key.
                 name = str(key) if describe(key) == repr(key) else "<invalid name>"
                 yield f".{name}", _hint(name, tuple(schema))

@@ -9,14 +9,14 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.datasets.kubernetes.columns import Nodes
+from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.dump import API_VERSIONS
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import PodReader, node_of, scheduler_of
 from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import node_terms_mask, selector_mask
-from k8slab.domain.taints import unwelcome
+from k8slab.domain.taints import any_untolerated
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 # The DaemonSet controller makes its pods tolerate these node.kubernetes.io/ taints.
@@ -39,7 +39,7 @@ def template_pod(controller: ApiObject) -> ApiObject:
     spec = dict(template.inside("spec").content)
     if controller.kind == "DaemonSet":
         taints = _DAEMON_TAINTS | ({"network-unavailable": "NoSchedule"} if spec.get("hostNetwork") else {})
-        spec["tolerations"] = [one.content for one in template.inside("spec").items("tolerations")] + [
+        spec["tolerations"] = [toleration.content for toleration in template.inside("spec").items("tolerations")] + [
             {"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": taints[key]} for key in taints
         ]
     content = {"metadata": metadata, "spec": spec}
@@ -59,17 +59,17 @@ def with_metadata(pod: ApiObject, labels: Mapping[str, str], **fields: Any) -> A
 
 def template_hash(pod: ApiObject) -> str:
     """Return a reproducible revision name for a template. It leaves out the environment, which may hold secrets."""
-    said = PodReader().read(pod)
-    return hashlib.sha256(repr((sorted(said.request.items()), said.spec)).encode()).hexdigest()[:10]
+    parsed = PodReader().read(pod)
+    return hashlib.sha256(repr((sorted(parsed.request.items()), parsed.spec)).encode()).hexdigest()[:10]
 
 
-def daemon_nodes(pod: ApiObject, nodes: Nodes) -> list[str]:
+def daemon_nodes(pod: ApiObject, nodes: NodeSource) -> list[str]:
     """Return the nodes that a DaemonSet's template selects and tolerates."""
-    said = PodReader().read(pod)
-    selector = tuple(Requirement(key, "In", (value,)) for key, value in said.spec.node_selector)
+    parsed = PodReader().read(pod)
+    selector = tuple(Requirement(key, "In", (value,)) for key, value in parsed.spec.node_selector)
     eligible = selector_mask(selector, nodes.labels, len(nodes.names))
-    eligible &= node_terms_mask(said.spec.node_required, nodes.labels, nodes.names)
-    tolerated = [not unwelcome((t for t in taints if t.hard), said.tolerations) for taints in nodes.taints.values]
+    eligible &= node_terms_mask(parsed.spec.node_required, nodes.labels, nodes.names)
+    tolerated = [not any_untolerated((t for t in taints if t.hard), parsed.tolerations) for taints in nodes.taints.values]
     eligible &= np.array([*tolerated, True])[nodes.taints.codes]
     return [name for name in nodes.names.take(np.flatnonzero(eligible)) if node_of(pod) in ("", name)]
 
@@ -105,10 +105,10 @@ def matches_template(pod: ApiObject, template: ApiObject) -> bool:
 
 
 def _settings(pod: ApiObject) -> Iterator[tuple[Any, ...]]:
-    said = PodReader().read(pod)
+    parsed = PodReader().read(pod)
     yield from _leaves(pod.labels, ("labels",))
-    yield from (("port", port) for port in said.spec.ports)
-    yield from (("toleration", one) for one in said.tolerations if not one.key.startswith("node.kubernetes.io/"))
+    yield from (("port", port) for port in parsed.spec.ports)
+    yield from (("toleration", toleration) for toleration in parsed.tolerations if not toleration.key.startswith("node.kubernetes.io/"))
     yield from effective_requests(pod.spec.inside("resources")).items()
     yield "schedulerName", scheduler_of(pod)
     for key in ("nodeSelector", "affinity", "topologySpreadConstraints", "priorityClassName", "runtimeClassName"):

@@ -27,7 +27,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     codes, cells = table.frame[column].factorize()
     heading = table.headings[column]
     quantities: list[Quantity] = []
-    numbering, doubts = np.full(len(cells) + 1, -1, dtype=np.int32), {}
+    numbering, unit_warnings = np.full(len(cells) + 1, -1, dtype=np.int32), {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
         if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
@@ -44,20 +44,20 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             where = table.locate(int(np.argmax(codes == code)))
             raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
         # A number in a frame is a program's exact amount; text is what a person typed.
-        if isinstance(cell, str) and suffix != "" and (doubt := _doubt(table, resource, str(quantity), value)):
-            doubts[code] = f"{heading} {cell_text(cell)!r} means {doubt}"
+        if isinstance(cell, str) and suffix != "" and (warning := _unit_warning(table, resource, str(quantity), value)):
+            unit_warnings[code] = f"{heading} {cell_text(cell)!r} means {warning}"
         numbering[code] = len(quantities)
         quantities.append(quantity)
-    if doubts:
-        rows = np.flatnonzero(np.isin(codes, list(doubts)))
+    if unit_warnings:
+        rows = np.flatnonzero(np.isin(codes, list(unit_warnings)))
         count = table.frame.index[rows].nunique()
         more = f" The same applies to {counted(count - 1, 'more row')}." if count > 1 else ""
-        message = f"{table.origin}, {table.locate(int(rows[0]))}: {doubts[codes[rows[0]]]}{more}"
+        message = f"{table.origin}, {table.locate(int(rows[0]))}: {unit_warnings[codes[rows[0]]]}{more}"
         table.notices.append(Notice("doubtful-unit", message, count))
     return Codes(numbering[codes], tuple(quantities))
 
 
-def _doubt(table: Table, resource: str, quantity: str, value: float) -> str:
+def _unit_warning(table: Table, resource: str, quantity: str, value: float) -> str:
     """Return the meaning of an implausible quantity and the remedy, or ""."""
     is_bare = quantity.replace(".", "").isdigit()
     if unit_of(resource) == "bytes" and 0 < value < _MIN_PLAUSIBLE_BYTES:
@@ -66,7 +66,7 @@ def _doubt(table: Table, resource: str, quantity: str, value: float) -> str:
         if is_bare:
             unit = "Gi" if value < 100 else "Mi"
             return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'."
-    most = _MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
-    if resource == CPU and value > most and table.separator and not quantity.endswith("m"):
+    max_cores = _MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
+    if resource == CPU and value > max_cores and table.separator and not quantity.endswith("m"):
         return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, name the column 'cpu (cores)'."
     return ""

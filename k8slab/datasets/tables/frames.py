@@ -15,8 +15,8 @@ from k8slab.datasets.tables import openb_columns
 from k8slab.datasets.tables.headings import ARRAY, FOREIGN, LABEL, OPENB_NODES, OPENB_PODS, resource_named_by, squash
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.taints import (
-    TAINTS_WANTED,
-    TOLERATIONS_WANTED,
+    TAINTS_EXPECTED,
+    TOLERATIONS_EXPECTED,
     parse_taints,
     parse_tolerations,
     taints_text,
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 DEFAULT_PODS: Final = 110  # as the kubelet's --max-pods
 STATES: Final = tuple(state.value for state in NODE_STATES)
-SPEC_WANTED: Final = "a pod's spec as `Workload.to_frame` writes it"
-IMAGES_WANTED: Final = "a node's images as `Cluster.to_frame` writes them"
+SPEC_EXPECTED: Final = "a pod's spec as `Workload.to_frame` writes it"
+IMAGES_EXPECTED: Final = "a node's images as `Cluster.to_frame` writes them"
 
 
 def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workload:
@@ -55,20 +55,20 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
     if "namespace" in reader:
         namespaces = reader.parsed("namespace", lambda text: text or "default", "a namespace")
     if "tolerations" in reader:
-        tolerations = reader.parsed("tolerations", parse_tolerations, TOLERATIONS_WANTED)
+        tolerations = reader.parsed("tolerations", parse_tolerations, TOLERATIONS_EXPECTED)
     if "priority" in reader:
         priority = reader.integers("priority", -(2**31), 2**31 - 1)
     specs, leaving, started = None, None, None
     if "spec" in reader:
-        specs = reader.values_of("spec", PodSpec, SPEC_WANTED, PLAIN)
+        specs = reader.json_values("spec", PodSpec, SPEC_EXPECTED, PLAIN)
     if "leaving" in reader:
         column = reader.parsed("leaving", _leaving_code, f"one of {', '.join(LEAVING)}")
         leaving = np.array(column.values, dtype=np.int8)[column.codes]
     if "started_ns" in reader:
-        started = reader.instants("started_ns")
+        started = reader.timestamps("started_ns")
     return workload_type.of(
         names,
-        _parts.sealed(requests),
+        _parts.freeze(requests),
         schema,
         namespaces=namespaces,
         tolerations=tolerations,
@@ -87,7 +87,7 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
 def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
     if "creation_time" in reader and "deletion_time" in reader:
         return openb_columns.read_times(reader)
-    arrival, duration = (reader.spans(name) if name in reader else None for name in ("arrival_ns", "duration_ns"))
+    arrival, duration = (reader.durations(name) if name in reader else None for name in ("arrival_ns", "duration_ns"))
     return arrival, duration
 
 
@@ -98,7 +98,7 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
     schema, amounts = reader.resources(max_pods=openb_columns.PODS_PER_NODE if is_openb else DEFAULT_PODS)
     foreign = {column: reader.amounts(column, 0) for column in reader.columns if column.startswith(FOREIGN)}
     schema = ResourceSchema.of([*schema.names, *(_foreign_resource(column, reader) for column in foreign)])
-    nothing = np.zeros(len(names), dtype=np.int64)
+    zeros = np.zeros(len(names), dtype=np.int64)
     labels = reader.labels()
     if "zone" in reader:
         labels[ZONE] = reader.texts("zone")
@@ -107,17 +107,17 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
         column = reader.parsed("state", _state_code, f"one of {', '.join(STATES)}")
         states = np.array(column.values, dtype=np.int8)[column.codes]
     if "taints" in reader:
-        taints = reader.parsed("taints", parse_taints, TAINTS_WANTED)
-    images = reader.values_of("images", Images, IMAGES_WANTED, ()) if "images" in reader else None
+        taints = reader.parsed("taints", parse_taints, TAINTS_EXPECTED)
+    images = reader.json_values("images", Images, IMAGES_EXPECTED, ()) if "images" in reader else None
     arrays = {column: reader.values(column) for column in reader.columns if column.startswith(ARRAY)}
     cluster = cluster_type.of(
         names,
-        _parts.sealed(np.stack([amounts.get(resource, nothing) for resource in schema.names])),
+        _parts.freeze(np.stack([amounts.get(resource, zeros) for resource in schema.names])),
         schema,
         states=states,
         taints=taints,
         labels=labels,
-        foreign=np.stack([foreign.get(FOREIGN + column, nothing) for column in schema.columns]),
+        foreign=np.stack([foreign.get(FOREIGN + column, zeros) for column in schema.columns]),
         images=images,
         source=reader.origin,
         notices=reader.finish(),
@@ -151,8 +151,8 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
             columns[schema.columns[r]] = workload.requests[:, r]
     columns["namespace"] = _category(workload.namespaces)
     columns["priority"] = workload.priority.astype(np.int64)
-    columns["tolerations"] = _category(_parts.as_texts(workload.tolerations, tolerations_text), missing="")
-    specs = _parts.as_texts(workload.specs, lambda spec: "" if spec == PLAIN else to_json(spec))
+    columns["tolerations"] = _category(_parts.format_values(workload.tolerations, tolerations_text), missing="")
+    specs = _parts.format_values(workload.specs, lambda spec: "" if spec == PLAIN else to_json(spec))
     if (specs.codes >= 0).any():
         columns["spec"] = _category(specs)
     if workload.leaving.any():
@@ -171,15 +171,15 @@ def cluster_frame(cluster: Cluster) -> pd.DataFrame:
     """See Cluster.to_frame."""
     import pandas as pd
 
-    nowhere: Codes[str] = Codes(np.full(len(cluster), -1, dtype=np.int32), ())
+    no_zone: Codes[str] = Codes(np.full(len(cluster), -1, dtype=np.int32), ())
     columns: dict[str, Any] = {
         "node": _name_column(cluster.names),
-        "zone": _category(cluster.labels.get(ZONE, nowhere)),
+        "zone": _category(cluster.labels.get(ZONE, no_zone)),
     }
     columns |= dict(zip(cluster.schema.columns, cluster.allocatable, strict=True))
     columns["state"] = _category(Codes(cluster.states.astype(np.int32), STATES))
-    columns["taints"] = _category(_parts.as_texts(cluster.taints, taints_text), missing="")
-    images = _parts.as_texts(cluster.images, lambda images: to_json(images) if images else "")
+    columns["taints"] = _category(_parts.format_values(cluster.taints, taints_text), missing="")
+    images = _parts.format_values(cluster.images, lambda images: to_json(images) if images else "")
     if (images.codes >= 0).any():
         columns["images"] = _category(images)
     columns |= {LABEL + key: _category(column) for key, column in cluster.labels.items() if key != ZONE}

@@ -139,7 +139,7 @@ class FrameReader:
         written = Codes(codes.astype(np.int32), tuple(cell_text(value) or "" for value in values))
         return Codes.of(written.to_array()) if len(set(written.values)) < len(written.values) else written
 
-    def parsed(self, column: str, parse: Callable[[str], Any], wanted: str) -> Codes[Any]:
+    def parsed(self, column: str, parse: Callable[[str], Any], expected: str) -> Codes[Any]:
         """Return a column converted by `parse`, which raises ValueError for invalid text. Missing cells parse as ""."""
         texts = self.texts(column)
         values = []
@@ -147,19 +147,19 @@ class FrameReader:
             try:
                 values.append(parse(text))
             except ValueError:
-                self.fail(int(np.argmax(texts.codes == code)), column, text, wanted)
+                self.fail(int(np.argmax(texts.codes == code)), column, text, expected)
         index = {value: code for code, value in enumerate(dict.fromkeys([*values, parse("")]))}
         renumbered = np.array([index[value] for value in [*values, parse("")]], dtype=np.int32)
         return Codes(renumbered[texts.codes], tuple(index))
 
-    def values_of(self, column: str, kind: Any, wanted: str, nothing: object) -> Codes[Any]:
+    def json_values(self, column: str, kind: Any, expected: str, default: object) -> Codes[Any]:
         """Parse a column of JSON as type `kind`. Missing cells and values equal to `default` get code -1."""
-        found = self.parsed(column, lambda text: from_json(kind, text) if text else nothing, wanted)
+        found = self.parsed(column, lambda text: from_json(kind, text) if text else default, expected)
         index: dict[Any, int] = {}
-        number = [-1 if value == nothing else index.setdefault(value, len(index)) for value in found.values]
+        number = [-1 if value == default else index.setdefault(value, len(index)) for value in found.values]
         return Codes(np.array([*number, -1], dtype=np.int32)[found.codes], tuple(index))
 
-    def instants(self, column: str) -> Ints:
+    def timestamps(self, column: str) -> Ints:
         """Return int64[rows] of epoch nanoseconds, parsed without float rounding. Missing cells are NOT_STARTED."""
         series = self._column(column)
         if series.dtype == np.int64:
@@ -174,24 +174,24 @@ class FrameReader:
         by_row: Ints = np.array([*known, NOT_STARTED], dtype=np.int64)[written.codes]
         return by_row
 
-    def spans(self, column: str) -> Ints:
+    def durations(self, column: str) -> Ints:
         """Return int64[rows] of non-negative durations in nanoseconds. Missing cells are NEVER."""
-        found = self.instants(column)
+        found = self.timestamps(column)
         if (found < 0).any():
             row = int(np.argmax(found < 0))
             self.fail(row, column, int(found[row]), "nanoseconds, 0 or more")
         return found
 
-    def spans_of_seconds(self, column: str) -> Ints:
+    def durations_from_seconds(self, column: str) -> Ints:
         """Convert a column of whole seconds to int64[rows] of nanoseconds. Missing cells are NEVER."""
         missing = self._column(column).isna().to_numpy()
         return np.where(missing, NEVER, self.integers(column, 0, 2**33) * SECOND_NS)
 
-    def integers(self, column: str, least: int, most: int) -> Ints:
+    def integers(self, column: str, minimum: int, maximum: int) -> Ints:
         """Return int64[rows] of integers within inclusive bounds. Missing cells are 0."""
-        return self._whole_numbers(column, least, most, 0, f"a whole number from {least:,} to {most:,}")
+        return self._whole_numbers(column, minimum, maximum, 0, f"a whole number from {minimum:,} to {maximum:,}")
 
-    def _whole_numbers(self, column: str, least: int, most: int, default: int | None, wanted: str) -> Ints:
+    def _whole_numbers(self, column: str, minimum: int, maximum: int, default: int | None, expected: str) -> Ints:
         series = self._column(column)
         missing = np.nan if default is None else default
 
@@ -208,10 +208,10 @@ class FrameReader:
         else:
             codes, cells = series.factorize()
             numbers = np.array([*map(parse, cells.tolist()), missing], dtype=np.float64)[codes]
-        good = (numbers >= least) & (numbers <= most) & (numbers == np.floor(numbers))
+        good = (numbers >= minimum) & (numbers <= maximum) & (numbers == np.floor(numbers))
         if not good.all():
             row = int(np.argmin(good))
-            self.fail(row, column, series.iloc[row], wanted)
+            self.fail(row, column, series.iloc[row], expected)
         whole: Ints = numbers.astype(np.int64)
         return whole
 
@@ -254,13 +254,13 @@ class FrameReader:
         emit_warnings(self.table.notices)
         return tuple(self.table.notices)
 
-    def fail(self, row: int, column: str, found: object, wanted: str) -> Never:
+    def fail(self, row: int, column: str, found: object, expected: str) -> Never:
         """Raise InputError for an invalid cell."""
         text = cell_text(found)
         shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
         named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
         where = f"{self.origin}, {self.table.locate(row)}{named}"
-        raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {wanted}")
+        raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {expected}")
 
     def _column(self, column: str) -> pd.Series[Any]:
         if column not in self:

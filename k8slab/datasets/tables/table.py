@@ -49,21 +49,21 @@ class Table:
         import pandas as pd
 
         try:
-            given = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
+            data = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
         except (TypeError, ValueError) as error:
             raise InputError(f"{origin}: not a table of {layout.what}s: {error}") from error
-        written = [str(heading) for heading in given.columns]
+        written = [str(heading) for heading in data.columns]
         self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
         columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
         self.headings = {column.name: written[at] for at, column in columns.items()}
         self.suffixes = {column.name: column.suffix for column in columns.values() if column.suffix is not None}
-        self.frame = given.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
+        self.frame = data.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
         if not separator:
             self.frame = self.frame.reset_index(drop=True)
         self.unknown = [
             heading or f"{at + 1} (no heading)"
             for at, heading in enumerate(written)
-            if at not in columns and not Stamp.parse(heading) and (heading or given.iloc[:, at].notna().any())
+            if at not in columns and not Stamp.parse(heading) and (heading or data.iloc[:, at].notna().any())
         ]
         self.stamp: Stamp | None = None
         self.notices: list[Notice] = []

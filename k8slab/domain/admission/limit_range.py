@@ -12,7 +12,7 @@ from fractions import Fraction
 from typing import Final
 
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits, pod_requests
-from k8slab.domain.admission.resource_lists import Amount, ResourceList, written
+from k8slab.domain.admission.resource_lists import Amount, ResourceList, format_amount
 from k8slab.errors import UnknownName
 
 LIMIT_TYPES: Final = ("Container", "Pod", "PersistentVolumeClaim")
@@ -46,7 +46,7 @@ def limit_range_defaults(container: ContainerResources, item: LimitRangeItem) ->
 def with_defaults(pod: AdmittedPod, items: Sequence[LimitRangeItem]) -> AdmittedPod:
     """Return the pod with the defaults of all Container items applied in order."""
 
-    def filled(container: ContainerResources) -> ContainerResources:
+    def apply_defaults(container: ContainerResources) -> ContainerResources:
         for item in items:
             if item.type == "Container":
                 container = limit_range_defaults(container, item)
@@ -54,33 +54,33 @@ def with_defaults(pod: AdmittedPod, items: Sequence[LimitRangeItem]) -> Admitted
 
     return replace(
         pod,
-        containers=tuple(filled(container) for container in pod.containers),
-        init_containers=tuple(filled(container) for container in pod.init_containers),
+        containers=tuple(apply_defaults(container) for container in pod.containers),
+        init_containers=tuple(apply_defaults(container) for container in pod.init_containers),
     )
 
 
 def violations(pod: AdmittedPod, item: LimitRangeItem) -> list[str]:
     """Return a message for each of the item's bounds that the pod violates. Apply defaults first."""
     if item.type == "Container":
-        every = (*pod.containers, *pod.init_containers)
-        return [wrong for container in every for wrong in _wrong(container.requests, container.limits, item)]
+        containers = (*pod.containers, *pod.init_containers)
+        return [message for container in containers for message in _bound_violations(container.requests, container.limits, item)]
     if item.type == "Pod":
         # Count only what the containers specify, without pod overhead or amounts allocated by a resize.
-        asked = replace(pod, overhead={})
-        return list(_wrong(pod_requests(asked, in_place_resize=False), pod_limits(asked), item))
+        without_overhead = replace(pod, overhead={})
+        return list(_bound_violations(pod_requests(without_overhead, in_place_resize=False), pod_limits(without_overhead), item))
     return []
 
 
 def claim_violations(storage: Amount, item: LimitRangeItem) -> list[str]:
     """Return a message for each bound that a claim's storage request violates."""
     requests = {"storage": storage}
-    found = [*_below(requests, {}, item)]
-    for name, most in item.max.items():
+    messages = [*_min_violations(requests, {}, item)]
+    for name, upper in item.max.items():
         if name not in requests:
-            found.append(f"no request of {name}, which may be {written(most)} at the most")
-        elif requests[name] > most:
-            found.append(f"a request of {written(requests[name])} {name}, {written(most)} at the most")
-    return found
+            messages.append(f"no request of {name}, which may be {format_amount(upper)} at the most")
+        elif requests[name] > upper:
+            messages.append(f"a request of {format_amount(requests[name])} {name}, {format_amount(upper)} at the most")
+    return messages
 
 
 def admit_pod(
@@ -89,8 +89,8 @@ def admit_pod(
     """Return the pod with defaults applied, and its violations. Only pod creation is checked."""
     if operation != "Create" or subresource or pod.deleted_ns is not None:
         return pod, []
-    filled = with_defaults(pod, items)
-    return filled, [wrong for item in items for wrong in violations(filled, item)]
+    defaulted = with_defaults(pod, items)
+    return defaulted, [message for item in items for message in violations(defaulted, item)]
 
 
 def request_bounds(
@@ -102,57 +102,57 @@ def request_bounds(
     proportion to requests: a container at half the maximum limit may double its request. Here limits do not change,
     so the limit-to-request ratio also bounds the request.
     """
-    least: dict[str, Amount] = {}
-    most: dict[str, Amount] = {}
+    lower: dict[str, Amount] = {}
+    upper: dict[str, Amount] = {}
     for item in items:
         if item.type == "PersistentVolumeClaim":
             continue
         for name, amount in item.min.items():
             # Upstream applies a pod-level minimum only to resources that have a limit.
             if item.type == "Container" or name in container.limits:
-                least[name] = max(amount, least.get(name, 0))
+                lower[name] = max(amount, lower.get(name, 0))
         for name, limit in container.limits.items():
             if name in item.max and limit:
                 bound = Fraction(container.requests.get(name, limit)) * item.max[name] / limit
-                most[name] = min(bound, most.get(name, bound))
+                upper[name] = min(bound, upper.get(name, bound))
             if name in item.max_limit_request_ratio:
                 bound = Fraction(limit) / item.max_limit_request_ratio[name]
-                least[name] = max(bound, least.get(name, 0))
-    return least, most
+                lower[name] = max(bound, lower.get(name, 0))
+    return lower, upper
 
 
-def _wrong(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
-    yield from _below(requests, limits, item)
-    yield from _above(requests, limits, item)
+def _bound_violations(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
+    yield from _min_violations(requests, limits, item)
+    yield from _max_violations(requests, limits, item)
     for name, ratio in item.max_limit_request_ratio.items():
         request, limit = requests.get(name, 0), limits.get(name, 0)
         if request == 0 or limit == 0:
-            yield f"no request or no limit of {name}, whose ratio may be {written(ratio)} at the most"
-        elif _thousandfold(limit, request) > math.ceil(ratio * 1000):
-            observed = f"a limit of {written(limit)} {name} to a request of {written(request)}"
-            yield f"{observed}, a ratio of {written(ratio)} at the most"
+            yield f"no request or no limit of {name}, whose ratio may be {format_amount(ratio)} at the most"
+        elif _ratio_milli(limit, request) > math.ceil(ratio * 1000):
+            observed = f"a limit of {format_amount(limit)} {name} to a request of {format_amount(request)}"
+            yield f"{observed}, a ratio of {format_amount(ratio)} at the most"
 
 
-def _thousandfold(limit: Amount, request: Amount) -> float:
+def _ratio_milli(limit: Amount, request: Amount) -> float:
     """Return limit / request in thousandths, rounded as upstream does: 2,007 / 1,000 exceeds 2.007."""
     return math.ceil(limit * 1000) / math.ceil(request * 1000) * 1000
 
 
-def _below(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
-    for name, least in item.min.items():
+def _min_violations(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
+    for name, lower in item.min.items():
         if name not in requests:
-            yield f"no request of {name}, which must be {written(least)} at the least"
-        elif requests[name] < least:
-            yield f"a request of {written(requests[name])} {name}, {written(least)} at the least"
-        if name in limits and limits[name] < least:
-            yield f"a limit of {written(limits[name])} {name}, {written(least)} at the least"
+            yield f"no request of {name}, which must be {format_amount(lower)} at the least"
+        elif requests[name] < lower:
+            yield f"a request of {format_amount(requests[name])} {name}, {format_amount(lower)} at the least"
+        if name in limits and limits[name] < lower:
+            yield f"a limit of {format_amount(limits[name])} {name}, {format_amount(lower)} at the least"
 
 
-def _above(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
-    for name, most in item.max.items():
+def _max_violations(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
+    for name, upper in item.max.items():
         if name not in limits:
-            yield f"no limit of {name}, which may be {written(most)} at the most"
-        elif limits[name] > most:
-            yield f"a limit of {written(limits[name])} {name}, {written(most)} at the most"
-        if name in requests and requests[name] > most:
-            yield f"a request of {written(requests[name])} {name}, {written(most)} at the most"
+            yield f"no limit of {name}, which may be {format_amount(upper)} at the most"
+        elif limits[name] > upper:
+            yield f"a limit of {format_amount(limits[name])} {name}, {format_amount(upper)} at the most"
+        if name in requests and requests[name] > upper:
+            yield f"a request of {format_amount(requests[name])} {name}, {format_amount(upper)} at the most"

@@ -56,23 +56,23 @@ class AdmittedPod:
     @property
     def has_pod_level_resources(self) -> bool:
         """Whether the pod specifies a supported pod-level request or limit."""
-        return any(map(_pod_level, [*(self.requests or {}), *(self.limits or {})]))
+        return any(map(_is_pod_level, [*(self.requests or {}), *(self.limits or {})]))
 
 
 def pod_requests(pod: AdmittedPod, *, in_place_resize: bool = True) -> dict[str, Amount]:
     """Return the effective requests with overhead; during a resize, the larger of desired and allocated."""
 
-    def of_container(container: ContainerResources) -> ResourceList:
+    def container_requests(container: ContainerResources) -> ResourceList:
         if not in_place_resize or container.status_requests is None:
             return container.requests
         return maximum(container.requests, container.status_requests)
 
-    return add(_aggregated(pod, of_container, pod.requests), pod.overhead)
+    return add(_aggregate(pod, container_requests, pod.requests), pod.overhead)
 
 
 def pod_limits(pod: AdmittedPod) -> dict[str, Amount]:
     """Return the effective limits. Overhead is added only to limits that are set and nonzero."""
-    limits = _aggregated(pod, lambda container: container.limits, pod.limits)
+    limits = _aggregate(pod, lambda container: container.limits, pod.limits)
     return {name: amount and amount + pod.overhead.get(name, 0) for name, amount in limits.items()}
 
 
@@ -81,12 +81,12 @@ def is_best_effort(pod: AdmittedPod) -> bool:
     if pod.has_pod_level_resources:
         lists = [pod.requests or {}, pod.limits or {}]
     else:
-        every = [*pod.containers, *pod.init_containers]
-        lists = [amounts for container in every for amounts in (container.requests, container.limits)]
+        containers = [*pod.containers, *pod.init_containers]
+        lists = [amounts for container in containers for amounts in (container.requests, container.limits)]
     return not any(amounts.get(name, 0) > 0 for amounts in lists for name in ("cpu", "memory"))
 
 
-def _aggregated(
+def _aggregate(
     pod: AdmittedPod, amounts_of: Callable[[ContainerResources], ResourceList], pod_level: ResourceList | None
 ) -> dict[str, Amount]:
     """Return the maximum of containers plus sidecars, and each init container plus earlier sidecars."""
@@ -100,9 +100,9 @@ def _aggregated(
     total = sidecars
     for container in pod.containers:
         total = add(total, amounts_of(container))
-    whole = {name: amount for name, amount in (pod_level or {}).items() if _pod_level(name)}
-    return {**maximum(total, peak), **whole}
+    overrides = {name: amount for name, amount in (pod_level or {}).items() if _is_pod_level(name)}
+    return {**maximum(total, peak), **overrides}
 
 
-def _pod_level(resource: str) -> bool:
+def _is_pod_level(resource: str) -> bool:
     return resource in ("cpu", "memory") or resource.startswith("hugepages-")

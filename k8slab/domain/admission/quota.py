@@ -14,11 +14,11 @@ from k8slab.domain.admission.resource_lists import (
     ResourceList,
     add,
     exceeded,
+    format_amount,
     mask,
     negative,
     remove_zeros,
     subtract_floor_zero,
-    written,
 )
 from k8slab.domain.admission.scopes import ScopeSelector, matching_scopes
 from k8slab.domain.admission.usage import (
@@ -26,7 +26,7 @@ from k8slab.domain.admission.usage import (
     QuotaObject,
     Service,
     matching_resources,
-    unstated,
+    missing_resources,
     usage_of,
 )
 
@@ -73,7 +73,7 @@ class AdmissionRequest:
 
 
 @dataclass(frozen=True)
-class QuotaAnswer:
+class QuotaResult:
     """The outcome of quota admission.
 
     quotas  : the quotas after the request
@@ -87,7 +87,7 @@ class QuotaAnswer:
     detail: str = ""
 
 
-def handles(operation: str, subresource: str = "", deadline_appears: bool = False, *, resize: bool = True) -> bool:
+def handles(operation: str, subresource: str = "", deadline_toggled: bool = False, *, resize: bool = True) -> bool:
     """Return whether quota admission checks a pod request: a create, or an update that changes usage.
 
     deadline_toggled : activeDeadlineSeconds is added or removed, which moves the pod to another scope
@@ -97,67 +97,67 @@ def handles(operation: str, subresource: str = "", deadline_appears: bool = Fals
         return not subresource
     if operation != "Update":
         return False
-    return deadline_appears if not subresource else subresource == "resize" and resize
+    return deadline_toggled if not subresource else subresource == "resize" and resize
 
 
 def admit(
     request: AdmissionRequest, quotas: tuple[ResourceQuota, ...], limited: Sequence[LimitedResource], now_ns: int = 0
-) -> QuotaAnswer:
+) -> QuotaResult:
     """Check the object against every matching quota, and charge those quotas.
 
     Only increases are charged, and only to resources that a quota lists. An exceeded quota therefore does not block
     a request that adds nothing to it. Usage that an update frees is left to the resync.
     """
     if not _is_handled(request):
-        return QuotaAnswer(True, quotas)
+        return QuotaResult(True, quotas)
     matching = [quota for quota in quotas if _matches(quota, request.object)]
-    refusal = next(filter(None, (_unfit(quota, request.object) for quota in matching)), "")
-    if refusal:
-        return QuotaAnswer(False, quotas, refusal)
+    error = next(filter(None, (_constraint_error(quota, request.object) for quota in matching)), "")
+    if error:
+        return QuotaResult(False, quotas, error)
     usage = usage_of(request.object, now_ns)
-    below = negative(usage)
-    if below:
-        return QuotaAnswer(False, quotas, f"quota usage is negative for {', '.join(below)}")
+    negative_names = negative(usage)
+    if negative_names:
+        return QuotaResult(False, quotas, f"quota usage is negative for {', '.join(negative_names)}")
     delta = remove_zeros(_delta(request, usage, now_ns))
-    refusal = _uncovered(request.object, usage, quotas, matching, limited) if delta else ""
-    if refusal:
-        return QuotaAnswer(False, quotas, refusal)
-    return _charged(request, quotas, matching, delta)
+    error = _coverage_error(request.object, usage, quotas, matching, limited) if delta else ""
+    if error:
+        return QuotaResult(False, quotas, error)
+    return _charge(request, quotas, matching, delta)
 
 
-def _charged(
+def _charge(
     request: AdmissionRequest,
     quotas: tuple[ResourceQuota, ...],
     matching: Sequence[ResourceQuota],
     delta: ResourceList,
-) -> QuotaAnswer:
+) -> QuotaResult:
     charged: dict[str, ResourceQuota] = {}
     for quota in matching:
         requested = mask(delta, quota.hard.keys())
         used = add(quota.used, requested)
         over = exceeded(mask(used, requested.keys()), quota.hard)
         if over:
-            return QuotaAnswer(
+            return QuotaResult(
                 False, quotas, f"exceeded quota {quota.name!r}: {', '.join(over)}",
-                "; ".join(_how_far(name, requested[name], quota) for name in over),
+                "; ".join(_describe_excess(name, requested[name], quota) for name in over),
             )  # fmt: skip
         charged[quota.name] = replace(quota, used=used)
     if request.dry_run:
-        return QuotaAnswer(True, quotas)
-    return QuotaAnswer(True, tuple(charged.get(quota.name, quota) for quota in quotas))
+        return QuotaResult(True, quotas)
+    return QuotaResult(True, tuple(charged.get(quota.name, quota) for quota in quotas))
 
 
-def _how_far(name: str, requested: Amount, quota: ResourceQuota) -> str:
-    used, hard = written(quota.used.get(name, 0)), written(quota.hard[name])
-    return f"{name}: requested {written(requested)}, used {used} of {hard}"
+def _describe_excess(name: str, requested: Amount, quota: ResourceQuota) -> str:
+    used, hard = format_amount(quota.used.get(name, 0)), format_amount(quota.hard[name])
+    return f"{name}: requested {format_amount(requested)}, used {used} of {hard}"
 
 
 def _is_handled(request: AdmissionRequest) -> bool:
     new, old = request.object, request.old_object
     if not isinstance(new, AdmittedPod):
         return request.operation in ("Create", "Update") and not request.subresource
-    had = isinstance(old, AdmittedPod) and old.active_deadline_seconds is not None
-    return handles(request.operation, request.subresource, had != (new.active_deadline_seconds is not None))
+    had_deadline = isinstance(old, AdmittedPod) and old.active_deadline_seconds is not None
+    return handles(request.operation, request.subresource, had_deadline != (new.active_deadline_seconds is not None))
 
 
 def _matches(quota: ResourceQuota, item: QuotaObject) -> bool:
@@ -167,13 +167,13 @@ def _matches(quota: ResourceQuota, item: QuotaObject) -> bool:
     return all(isinstance(item, AdmittedPod) and scope.matches(item) for scope in quota.scopes)
 
 
-def _unfit(quota: ResourceQuota, item: QuotaObject) -> str:
+def _constraint_error(quota: ResourceQuota, item: QuotaObject) -> str:
     """Return an error if the object omits a required resource or the quota's usage is unknown, or else ""."""
     restricted = matching_resources(item, quota.hard)
-    missing: Mapping[str, Sequence[str]] = unstated(item, restricted) if isinstance(item, AdmittedPod) else {}
+    missing: Mapping[str, Sequence[str]] = missing_resources(item, restricted) if isinstance(item, AdmittedPod) else {}
     if missing:
-        told = "; ".join(f"{name} for {', '.join(containers)}" for name, containers in missing.items())
-        return f"failed quota {quota.name!r}: must specify {told}"
+        details = "; ".join(f"{name} for {', '.join(containers)}" for name, containers in missing.items())
+        return f"failed quota {quota.name!r}: must specify {details}"
     unknown = sorted(restricted - quota.used.keys())
     return f"status unknown for quota {quota.name!r}: {', '.join(unknown)}" if unknown else ""
 
@@ -184,7 +184,7 @@ def _delta(request: AdmissionRequest, usage: ResourceList, now_ns: int) -> Mappi
     return subtract_floor_zero(usage, usage_of(request.old_object, now_ns))
 
 
-def _uncovered(
+def _coverage_error(
     item: QuotaObject,
     usage: ResourceList,
     quotas: Sequence[ResourceQuota],
@@ -202,10 +202,10 @@ def _uncovered(
     if not isinstance(item, AdmittedPod):
         return ""
     # As upstream does, apply a rule's scopes to pods whatever the rule's kind.
-    within = [scope for rule in limited for scope in matching_scopes(item, rule.match_scopes)]
-    known = {scope.scope for quota in quotas for scope in matching_scopes(item, quota.scopes)}
-    left = sorted({scope.scope for scope in within} - known)
-    return f"insufficient quota to match these scopes: {', '.join(left)}" if left else ""
+    limited_scopes = [scope for rule in limited for scope in matching_scopes(item, rule.match_scopes)]
+    covered_scopes = {scope.scope for quota in quotas for scope in matching_scopes(item, quota.scopes)}
+    uncovered = sorted({scope.scope for scope in limited_scopes} - covered_scopes)
+    return f"insufficient quota to match these scopes: {', '.join(uncovered)}" if uncovered else ""
 
 
 def _kind(item: QuotaObject) -> str:

@@ -64,7 +64,7 @@ def negative(a: ResourceList) -> list[str]:
     return sorted(name for name, amount in a.items() if amount < 0)
 
 
-def written(amount: Amount) -> str:
+def format_amount(amount: Amount) -> str:
     """Format an amount for a message.
 
     >>> written(Fraction(1, 10)), written(2**30)

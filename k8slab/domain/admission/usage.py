@@ -18,7 +18,7 @@ from k8slab.domain.resources import is_extended
 
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 # Every container must specify these if a quota tracks them. Other resources are only counted.
-_STATED: Final = frozenset({"cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"})
+_MUST_SPECIFY: Final = frozenset({"cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"})
 _POD_RESOURCES: Final = frozenset(
     {"pods", "count/pods", *_COMPUTE, *(f"{kind}.{name}" for kind in ("requests", "limits") for name in _COMPUTE)}
 )
@@ -50,7 +50,7 @@ class PersistentVolumeClaim:
 QuotaObject = AdmittedPod | Service | PersistentVolumeClaim
 
 
-def counts(pod: AdmittedPod, now_ns: int) -> bool:
+def consumes_quota(pod: AdmittedPod, now_ns: int) -> bool:
     """Return whether a pod is charged beyond count/pods: not finished, and not past its deletion grace period."""
     if pod.phase in ("Failed", "Succeeded"):
         return False
@@ -61,10 +61,10 @@ def counts(pod: AdmittedPod, now_ns: int) -> bool:
 
 def pod_usage(pod: AdmittedPod, now_ns: int, *, in_place_resize: bool = True) -> dict[str, Amount]:
     """Return a pod's usage: always count/pods, plus pods, requests and limits while it is charged for them."""
-    number: dict[str, Amount] = {"count/pods": 1}
-    if not counts(pod, now_ns):
-        return number
-    return {**number, **compute_usage(pod_requests(pod, in_place_resize=in_place_resize), pod_limits(pod))}
+    object_count: dict[str, Amount] = {"count/pods": 1}
+    if not consumes_quota(pod, now_ns):
+        return object_count
+    return {**object_count, **compute_usage(pod_requests(pod, in_place_resize=in_place_resize), pod_limits(pod))}
 
 
 def compute_usage(requests: ResourceList, limits: ResourceList) -> dict[str, Amount]:
@@ -111,7 +111,7 @@ def matching_resources(item: QuotaObject, names: Iterable[str]) -> set[str]:
     return {name for name in names if name in _POD_RESOURCES or _counted_by_requests(name)}
 
 
-def unstated(pod: AdmittedPod, required: Collection[str]) -> dict[str, list[str]]:
+def missing_resources(pod: AdmittedPod, required: Collection[str]) -> dict[str, list[str]]:
     """Map each required resource to the containers that do not specify it.
 
     The containers of a pod with pod-level resources are exempt.
@@ -120,8 +120,8 @@ def unstated(pod: AdmittedPod, required: Collection[str]) -> dict[str, list[str]
     if pod.has_pod_level_resources:
         return missing
     for container in (*pod.containers, *pod.init_containers):
-        stated = compute_usage(container.requests, container.limits)
-        for name in _STATED.intersection(required) - stated.keys():
+        specified = compute_usage(container.requests, container.limits)
+        for name in _MUST_SPECIFY.intersection(required) - specified.keys():
             missing.setdefault(name, []).append(container.name)
     return {name: sorted(set(containers)) for name, containers in sorted(missing.items())}
 

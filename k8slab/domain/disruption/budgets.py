@@ -67,12 +67,12 @@ class BudgetSpec:
             )
 
     @property
-    def blocks_wholly(self) -> bool:
+    def blocks_all_evictions(self) -> bool:
         """Whether the spec alone rules out all evictions, as Karpenter determines it."""
         return self.max_unavailable in (0, "0%") or self.min_available == "100%"
 
 
-def budget_said(
+def parse_budget_spec(
     min_available: IntOrPercent | None, max_unavailable: IntOrPercent | None, policy: str | None = None
 ) -> BudgetSpec:
     """Build a spec from user input. Like the API server, reject percentages above 100%."""
@@ -116,17 +116,17 @@ def budget_status(
 
     allowed = max(0, healthy - desired), or 0 if no pods are expected.
     """
-    held = _still_disrupted(pods, disrupted_pods, now_ns)
+    disrupted = _still_disrupted(pods, disrupted_pods, now_ns)
     expected, desired = expected_and_desired(spec, pods, scales)
     healthy = sum(
         pod.ready
         and not pod.deleting
         # At exactly the timeout the pod counts as healthy again, but stays recorded for one more sync.
-        and not (pod.name in held and held[pod.name] + DISRUPTED_POD_TIMEOUT_NS > now_ns)
+        and not (pod.name in disrupted and disrupted[pod.name] + DISRUPTED_POD_TIMEOUT_NS > now_ns)
         for pod in pods
     )
     allowed = max(0, healthy - desired) if expected > 0 else 0
-    return BudgetStatus(allowed, healthy, desired, expected, held, "SufficientPods" if allowed else "InsufficientPods")
+    return BudgetStatus(allowed, healthy, desired, expected, disrupted, "SufficientPods" if allowed else "InsufficientPods")
 
 
 def expected_and_desired(spec: BudgetSpec, pods: Sequence[BudgetPod], scales: Mapping[str, int]) -> tuple[int, int]:
@@ -166,7 +166,7 @@ class EvictedPod:
 
 
 @dataclass(frozen=True)
-class EvictionAnswer:
+class EvictionResult:
     """The outcome of an eviction request, and the budget's status afterward."""
 
     outcome: Eviction
@@ -175,7 +175,7 @@ class EvictionAnswer:
 
 def admit_eviction(
     pod: EvictedPod, budgets: Sequence[tuple[BudgetSpec, BudgetStatus]], now_ns: int, *, dry_run: bool = False
-) -> EvictionAnswer:
+) -> EvictionResult:
     """Decide whether a pod may be evicted, given the budgets that match it.
 
     A pod that is not running, or is already terminating, is deleted without a budget check. A pod that is not ready
@@ -184,20 +184,20 @@ def admit_eviction(
     """
     status = budgets[0][1] if budgets else None
     if pod.deleting or pod.phase in ("Pending", "Succeeded", "Failed") or status is None:
-        return EvictionAnswer(Eviction.ADMITTED, status)
+        return EvictionResult(Eviction.ADMITTED, status)
     if len(budgets) > 1:
-        return EvictionAnswer(Eviction.MANY_BUDGETS, status)
-    if not pod.ready and _unhealthy_may_go(budgets[0][0], status):
-        return EvictionAnswer(Eviction.ADMITTED, status)
+        return EvictionResult(Eviction.MANY_BUDGETS, status)
+    if not pod.ready and _can_evict_unhealthy(budgets[0][0], status):
+        return EvictionResult(Eviction.ADMITTED, status)
     if status.disruptions_allowed <= 0:
-        return EvictionAnswer(Eviction.TOO_MANY_REQUESTS, status)
-    return EvictionAnswer(Eviction.ADMITTED, status if dry_run else _one_less(status, pod.name, now_ns))
+        return EvictionResult(Eviction.TOO_MANY_REQUESTS, status)
+    return EvictionResult(Eviction.ADMITTED, status if dry_run else _consume_disruption(status, pod.name, now_ns))
 
 
 def _still_disrupted(pods: Iterable[BudgetPod], disrupted: Mapping[str, int], now_ns: int) -> dict[str, int]:
     """Return the admitted evictions that have not timed out or been followed by a deletion."""
-    waiting = [pod.name for pod in pods if not pod.deleting and pod.name in disrupted]
-    return {name: disrupted[name] for name in waiting if disrupted[name] + DISRUPTED_POD_TIMEOUT_NS >= now_ns}
+    undeleted = [pod.name for pod in pods if not pod.deleting and pod.name in disrupted]
+    return {name: disrupted[name] for name in undeleted if disrupted[name] + DISRUPTED_POD_TIMEOUT_NS >= now_ns}
 
 
 def _expected_scale(pods: Iterable[BudgetPod], scales: Mapping[str, int]) -> int:
@@ -208,17 +208,17 @@ def _expected_scale(pods: Iterable[BudgetPod], scales: Mapping[str, int]) -> int
     return sum(scales[controller] for controller in controllers)
 
 
-def _unhealthy_may_go(spec: BudgetSpec, status: BudgetStatus) -> bool:
+def _can_evict_unhealthy(spec: BudgetSpec, status: BudgetStatus) -> bool:
     if spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
         return True
     return status.desired_healthy > 0 and status.current_healthy >= status.desired_healthy
 
 
-def _one_less(status: BudgetStatus, pod: str, now_ns: int) -> BudgetStatus:
-    left = status.disruptions_allowed - 1
+def _consume_disruption(status: BudgetStatus, pod: str, now_ns: int) -> BudgetStatus:
+    remaining = status.disruptions_allowed - 1
     return replace(
         status,
-        disruptions_allowed=left,
+        disruptions_allowed=remaining,
         disrupted_pods={**status.disrupted_pods, pod: now_ns},
-        reason=status.reason if left else "InsufficientPods",
+        reason=status.reason if remaining else "InsufficientPods",
     )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from k8slab.domain.columns import Taints, Tolerations
-from k8slab.domain.taints import unwelcome
+from k8slab.domain.taints import any_untolerated
 from k8slab.errors import InputError
 
 Amounts = Sequence[float]
@@ -20,7 +20,7 @@ Evict = Callable[[int, int], bool]
 
 
 @dataclass(frozen=True)
-class Movable:
+class EvictablePod:
     """A pod that may be evicted. `qos` is 0 for BestEffort, 1 for Burstable and 2 for Guaranteed."""
 
     pod: int
@@ -31,33 +31,33 @@ class Movable:
 
 
 @dataclass(frozen=True)
-class NodeUse:
+class NodeUsage:
     """A node's requested and allocatable resources, and its evictable pods."""
 
     node: int
     used: Amounts
     allocatable: Amounts
-    pods: Sequence[Movable] = ()
+    pods: Sequence[EvictablePod] = ()
     schedulable: bool = True
     taints: Taints = ()
 
     def percent(self, resource: int) -> float:
         """Return the requested amount as a percentage of allocatable, or 0 if none is allocatable."""
-        has = self.allocatable[resource]
+        allocatable = self.allocatable[resource]
         # Keep upstream's order of operations: 100 * used / allocatable rounds differently.
-        return self.used[resource] / has * 100.0 if has else 0.0
+        return self.used[resource] / allocatable * 100.0 if allocatable else 0.0
 
-    def part(self, resource: int, percent: float) -> int:
+    def amount_at(self, resource: int, percent: float) -> int:
         """Return a percentage of the allocatable amount, truncated: 33% of 15 pods is 4."""
         return int(percent * 0.01 * self.allocatable[resource])
 
 
-def eviction_order(pods: Iterable[Movable]) -> list[Movable]:
+def eviction_order(pods: Iterable[EvictablePod]) -> list[EvictablePod]:
     """Sort pods by ascending priority, then by QoS class: BestEffort, Burstable, Guaranteed."""
-    return sorted(pods, key=lambda one: (one.priority, one.qos))
+    return sorted(pods, key=lambda pod: (pod.priority, pod.qos))
 
 
-def deviating(nodes: Sequence[NodeUse], low: Amounts, high: Amounts) -> tuple[list[float], list[float]]:
+def deviation_thresholds(nodes: Sequence[NodeUsage], low: Amounts, high: Amounts) -> tuple[list[float], list[float]]:
     """Return the thresholds mean - `low` and mean + `high`, clipped to [0, 100].
 
     The mean of a resource is taken over the nodes that have it.
@@ -70,12 +70,12 @@ def deviating(nodes: Sequence[NodeUse], low: Amounts, high: Amounts) -> tuple[li
     )
 
 
-def _goes(pod: int, node: int) -> bool:
+def _always_evict(pod: int, node: int) -> bool:
     return True
 
 
 def low_node_utilization(
-    nodes: Sequence[NodeUse], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0, evict: Evict = _goes
+    nodes: Sequence[NodeUsage], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0, evict: Evict = _always_evict
 ) -> list[tuple[int, int]]:
     """Evict pods from nodes above any target, while the nodes under all thresholds have capacity.
 
@@ -86,25 +86,25 @@ def low_node_utilization(
     """
     for low, high in zip(thresholds, targets, strict=True):
         if not 0 <= low <= high <= 100:
-            told = f"thresholds {list(thresholds)} and targets {list(targets)}"
-            raise InputError(f"{told}; expected 0 <= threshold <= target <= 100")
+            settings = f"thresholds {list(thresholds)} and targets {list(targets)}"
+            raise InputError(f"{settings}; expected 0 <= threshold <= target <= 100")
     resources = range(len(targets))
     under = [n for n in nodes if n.schedulable and all(n.percent(r) <= thresholds[r] for r in resources)]
     over = [n for n in nodes if any(n.percent(r) > targets[r] for r in resources)]
     if not under or len(under) <= number_of_nodes or len(under) == len(nodes) or not over:
         return []
-    room = [sum(n.part(r, targets[r]) - n.used[r] for n in under) for r in resources]
-    return _evicted(
-        sorted(over, key=lambda n: -_weight(n)),
+    free = [sum(n.amount_at(r, targets[r]) - n.used[r] for n in under) for r in resources]
+    return _evict_from_nodes(
+        sorted(over, key=lambda n: -_total_usage(n)),
         under,
-        room,
-        lambda node, used: any(used[r] > node.part(r, targets[r]) for r in resources),
+        free,
+        lambda node, used: any(used[r] > node.amount_at(r, targets[r]) for r in resources),
         evict,
     )
 
 
 def high_node_utilization(
-    nodes: Sequence[NodeUse], thresholds: Amounts, number_of_nodes: int = 0, evict: Evict = _goes
+    nodes: Sequence[NodeUsage], thresholds: Amounts, number_of_nodes: int = 0, evict: Evict = _always_evict
 ) -> list[tuple[int, int]]:
     """Empty the nodes at or under all thresholds, while other schedulable nodes have capacity.
 
@@ -112,40 +112,40 @@ def high_node_utilization(
     """
     resources = range(len(thresholds))
     under = [n for n in nodes if all(n.percent(r) <= thresholds[r] for r in resources)]
-    little = {n.node for n in under}
-    others = [n for n in nodes if n.node not in little and n.schedulable]
-    if not under or len(under) <= number_of_nodes or len(under) == len(nodes) or not others:
+    underused_ids = {n.node for n in under}
+    destinations = [n for n in nodes if n.node not in underused_ids and n.schedulable]
+    if not under or len(under) <= number_of_nodes or len(under) == len(nodes) or not destinations:
         return []
-    room = [sum(n.allocatable[r] - n.used[r] for n in others) for r in resources]
-    return _evicted(sorted(under, key=_weight), others, room, lambda node, used: True, evict)
+    free = [sum(n.allocatable[r] - n.used[r] for n in destinations) for r in resources]
+    return _evict_from_nodes(sorted(under, key=_total_usage), destinations, free, lambda node, used: True, evict)
 
 
-def _weight(node: NodeUse) -> float:
+def _total_usage(node: NodeUsage) -> float:
     return float(sum(node.used))
 
 
-def _evicted(
-    nodes: Sequence[NodeUse],
-    others: Sequence[NodeUse],
-    room: list[float],
-    goes_on: Callable[[NodeUse, list[float]], bool],
+def _evict_from_nodes(
+    nodes: Sequence[NodeUsage],
+    destinations: Sequence[NodeUsage],
+    free: list[float],
+    should_continue: Callable[[NodeUsage, list[float]], bool],
     evict: Evict,
 ) -> list[tuple[int, int]]:
     """Evict pods from `nodes` while capacity remains. Skip pods that tolerate no destination's taints."""
-    found = []
-    taints = {node.taints for node in others}
+    victims = []
+    taints = {node.taints for node in destinations}
     for node in nodes:
         used = list(node.used)
-        for one in eviction_order(node.pods):
-            if not goes_on(node, used) or min(room, default=0.0) <= 0:
+        for pod in eviction_order(node.pods):
+            if not should_continue(node, used) or min(free, default=0.0) <= 0:
                 break
-            if all(unwelcome(theirs, one.tolerations) for theirs in taints) or not evict(one.pod, node.node):
+            if all(any_untolerated(node_taints, pod.tolerations) for node_taints in taints) or not evict(pod.pod, node.node):
                 continue
-            found.append((one.pod, node.node))
-            for r, amount in enumerate(one.request):
+            victims.append((pod.pod, node.node))
+            for r, amount in enumerate(pod.request):
                 used[r] -= amount
-                room[r] -= amount
-    return found
+                free[r] -= amount
+    return victims
 
 
 def remove_duplicates(
@@ -155,15 +155,15 @@ def remove_duplicates(
 
     groups : duplicate key (owners, namespace, images) -> node -> its pods, in arrival order
     """
-    found: list[tuple[int, int]] = []
+    victims: list[tuple[int, int]] = []
     if feasible_nodes < 2:
-        return found
+        return victims
     for by_node in groups.values():
         count = sum(len(pods) for pods in by_node.values())
-        most = -(-count // feasible_nodes)
+        limit = -(-count // feasible_nodes)
         for node, pods in by_node.items():
-            found += [(pod, node) for pod in pods[most:]] if len(pods) > 1 else []
-    return found
+            victims += [(pod, node) for pod in pods[limit:]] if len(pods) > 1 else []
+    return victims
 
 
 def spread_evictions(domains: Sequence[Sequence[int]], max_skew: int) -> list[int]:
@@ -175,9 +175,9 @@ def spread_evictions(domains: Sequence[Sequence[int]], max_skew: int) -> list[in
     if max_skew < 1:
         raise InputError(f"max_skew={max_skew}; expected 1 or more")
     sizes = sorted((list(pods) for pods in domains), key=len)
-    found: list[int] = []
+    victims: list[int] = []
     if not sizes:
-        return found
+        return victims
     mean = sum(map(len, sizes)) / len(sizes)
     low, high = 0, len(sizes) - 1
     while low < high:
@@ -193,8 +193,8 @@ def spread_evictions(domains: Sequence[Sequence[int]], max_skew: int) -> list[in
         if moving <= 0:
             low += 1
             continue
-        gone = sizes[high][-moving:]
+        moved = sizes[high][-moving:]
         del sizes[high][-moving:]
-        sizes[low] += gone
-        found += gone
-    return found
+        sizes[low] += moved
+        victims += moved
+    return victims

@@ -211,29 +211,29 @@ class PhiAccrual:
         ndarray of int64, shape (K,)
             When the node is suspected if no later heartbeat arrives, in nanoseconds.
         """
-        mean_ms, deviation_ms = self._learnt(np.diff(arrivals_ns))
+        mean_ms, deviation_ms = self._interval_stats(np.diff(arrivals_ns))
         wait_ns = (mean_ms + self.deviations * deviation_ms) * MILLISECOND_NS
         return arrivals_ns + np.maximum(wait_ns, 0).astype(np.int64)
 
-    def _learnt(self, intervals_ns: Ints) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
+    def _interval_stats(self, intervals_ns: Ints) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
         """Return the mean and standard deviation of the intervals after each arrival, in milliseconds."""
         ms = intervals_ns // MILLISECOND_NS
-        believed = intervals_ns <= self.longest_ns
-        sums = _running(ms[believed])
-        squares = _running((ms * ms)[believed])
+        valid = intervals_ns <= self.longest_ns
+        sums = _prefix_sums(ms[valid])
+        squares = _prefix_sums((ms * ms)[valid])
         # Number of valid intervals up to each arrival; the first arrival has none.
-        last = np.concatenate([[0], np.cumsum(believed)])
+        last = np.concatenate([[0], np.cumsum(valid)])
         first = np.maximum(last - self.window, 0)
         count = last - first
         total, square = sums[last] - sums[first], squares[last] - squares[first]
-        some = np.maximum(count, 1)
-        mean = total / some
-        spread = np.sqrt(some * square - total * total) / some
+        divisor = np.maximum(count, 1)
+        mean = total / divisor
+        deviation = np.sqrt(divisor * square - total * total) / divisor
         floor = self.min_deviation_ns / MILLISECOND_NS
         expected = self.expected_ns / MILLISECOND_NS
         # One interval has no deviation. Like Akka, start with a quarter of the expected interval.
         mean = np.where(count > 0, mean, expected)
-        return mean, np.maximum(np.where(count > 1, spread, expected / 4), floor)
+        return mean, np.maximum(np.where(count > 1, deviation, expected / 4), floor)
 
 
 class Suspicions(NamedTuple):
@@ -259,28 +259,28 @@ def suspected(detector: FailureDetector, arrivals_ns: Ints, until_ns: int) -> tu
     """
     if not len(arrivals_ns):
         return arrivals_ns[:0], arrivals_ns[:0]
-    deadlines = _checked(detector, arrivals_ns)
+    deadlines = _checked_deadlines(detector, arrivals_ns)
     ends = np.append(arrivals_ns[1:], until_ns)
     late = deadlines < ends
     return deadlines[late], ends[late]
 
 
-def _checked(detector: FailureDetector, arrivals_ns: Ints) -> Ints:
-    found: Any = np.asarray(detector.deadlines(arrivals_ns))
+def _checked_deadlines(detector: FailureDetector, arrivals_ns: Ints) -> Ints:
+    deadlines: Any = np.asarray(detector.deadlines(arrivals_ns))
     name = type(detector).__name__
-    if found.shape != arrivals_ns.shape or found.dtype.kind not in "iu":
+    if deadlines.shape != arrivals_ns.shape or deadlines.dtype.kind not in "iu":
         raise PluginError(
-            f"detector {name}: returned deadlines of shape {found.shape} and dtype {found.dtype} for "
+            f"detector {name}: returned deadlines of shape {deadlines.shape} and dtype {deadlines.dtype} for "
             f"{len(arrivals_ns):,} arrivals; expected int64[{len(arrivals_ns)}], in nanoseconds"
         )
-    early = found < arrivals_ns
+    early = deadlines < arrivals_ns
     if early.any():
         k = int(np.argmax(early))
         raise PluginError(
-            f"detector {name}: deadline {int(found[k]):,} ns is before its arrival at {int(arrivals_ns[k]):,} ns"
+            f"detector {name}: deadline {int(deadlines[k]):,} ns is before its arrival at {int(arrivals_ns[k]):,} ns"
         )
-    return np.asarray(found, dtype=np.int64)
+    return np.asarray(deadlines, dtype=np.int64)
 
 
-def _running(values: Ints) -> Ints:
+def _prefix_sums(values: Ints) -> Ints:
     return np.concatenate([[0], np.cumsum(values)])

@@ -16,8 +16,8 @@ from k8slab.domain.health.probes import INITIAL_RESULT, Probe, ProbeKind, ProbeR
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 
-_GOOD: Final = ProbeResult.SUCCESS
-_BAD: Final = ProbeResult.FAILURE
+_SUCCESS: Final = ProbeResult.SUCCESS
+_FAILURE: Final = ProbeResult.FAILURE
 
 
 @dataclass(frozen=True)
@@ -45,12 +45,12 @@ class Probes:
                 "expected 0 <= latency <= timeout, or every probe would fail"
             )
 
-    def fail_at(self, factor: float) -> bool:
+    def time_out_at(self, factor: float) -> bool:
         """Return whether the probes time out if the latency is multiplied by `factor`."""
         return self.latency_seconds * factor > self.timeout_seconds
 
 
-class Life(NamedTuple):
+class ContainerHistory(NamedTuple):
     """Health history of one container.
 
     worker_ns    : when its pod was bound; probe periods are counted from this time
@@ -63,11 +63,11 @@ class Life(NamedTuple):
     worker_ns: int
     started_ns: int
     up_ns: int
-    ill_ns: int = NEVER
-    well_ns: int = NEVER
+    unhealthy_ns: int = NEVER
+    recovered_ns: int = NEVER
 
 
-class Verdicts(NamedTuple):
+class ProbeOutcome(NamedTuple):
     """The kubelet's actions on a container.
 
     ready     : (time, is ready) transitions in order; the container starts not ready
@@ -77,59 +77,59 @@ class Verdicts(NamedTuple):
 
     ready: tuple[tuple[int, bool], ...]
     kills_ns: int
-    killer: ProbeKind | None
+    killed_by: ProbeKind | None
 
 
-def verdicts(probes: Probes, life: Life) -> Verdicts:
+def predict_probe_outcome(probes: Probes, history: ContainerHistory) -> ProbeOutcome:
     """Return when a container's readiness changes and when it is killed.
 
     Without a readiness probe, a container is ready once it has started, as determined by the startup probe if it has
     one. The other probes begin in the period after the startup probe succeeds.
     """
-    started_ns, kills_ns, killer = life.started_ns, NEVER, None
+    started_ns, kills_ns, killed_by = history.started_ns, NEVER, None
     if probes.startup is not None:
-        at_ns, result = next(_verdicts(probes.startup, life, life.started_ns), (NEVER, _BAD))
-        if result is _BAD:
-            return Verdicts((), at_ns, ProbeKind.STARTUP if at_ns < NEVER else None)
+        at_ns, result = next(_transitions(probes.startup, history, history.started_ns), (NEVER, _FAILURE))
+        if result is _FAILURE:
+            return ProbeOutcome((), at_ns, ProbeKind.STARTUP if at_ns < NEVER else None)
         started_ns = at_ns + 1
     if probes.liveness is not None:
-        failures = (at for at, result in _verdicts(probes.liveness, life, started_ns) if result is _BAD)
+        failures = (at for at, result in _transitions(probes.liveness, history, started_ns) if result is _FAILURE)
         kills_ns = next(failures, NEVER)
-        killer = ProbeKind.LIVENESS if kills_ns < NEVER else None
+        killed_by = ProbeKind.LIVENESS if kills_ns < NEVER else None
     if probes.readiness is None:
-        since_ns = life.started_ns if probes.startup is None else started_ns - 1
-        return Verdicts(((since_ns, True),) if since_ns < kills_ns else (), kills_ns, killer)
-    changes = _verdicts(probes.readiness, life, started_ns)
-    ready = tuple((at, result is _GOOD) for at, result in changes if at < kills_ns)
-    return Verdicts(ready, kills_ns, killer)
+        since_ns = history.started_ns if probes.startup is None else started_ns - 1
+        return ProbeOutcome(((since_ns, True),) if since_ns < kills_ns else (), kills_ns, killed_by)
+    changes = _transitions(probes.readiness, history, started_ns)
+    ready = tuple((at, result is _SUCCESS) for at, result in changes if at < kills_ns)
+    return ProbeOutcome(ready, kills_ns, killed_by)
 
 
-def _verdicts(probe: Probe, life: Life, from_ns: int) -> Iterator[tuple[int, ProbeResult]]:
+def _transitions(probe: Probe, history: ContainerHistory, from_ns: int) -> Iterator[tuple[int, ProbeResult]]:
     """Yield (time, result) for each change in the state of a probe that begins at `from_ns`."""
     period_ns = probe.period_seconds * SECOND_NS
-    from_ns = max(from_ns, life.started_ns + probe.initial_delay_seconds * SECOND_NS, life.worker_ns)
-    needed = {_GOOD: probe.success_threshold, _BAD: probe.failure_threshold}
-    held, run, length = INITIAL_RESULT[probe.kind], None, 0
-    for begin_ns, end_ns, result in _spells(life):
-        first_ns = life.worker_ns + -(-(max(begin_ns, from_ns) - life.worker_ns) // period_ns) * period_ns
+    from_ns = max(from_ns, history.started_ns + probe.initial_delay_seconds * SECOND_NS, history.worker_ns)
+    thresholds = {_SUCCESS: probe.success_threshold, _FAILURE: probe.failure_threshold}
+    state, run_result, run_length = INITIAL_RESULT[probe.kind], None, 0
+    for begin_ns, end_ns, result in _intervals(history):
+        first_ns = history.worker_ns + -(-(max(begin_ns, from_ns) - history.worker_ns) // period_ns) * period_ns
         if first_ns >= end_ns:
             continue
-        length = length if result is run else 0
-        run = result
-        at_ns = first_ns + max(needed[result] - length - 1, 0) * period_ns
-        if at_ns < end_ns and result is not held:
-            held = result
+        run_length = run_length if result is run_result else 0
+        run_result = result
+        at_ns = first_ns + max(thresholds[result] - run_length - 1, 0) * period_ns
+        if at_ns < end_ns and result is not state:
+            state = result
             yield at_ns, result
-        length += -(-(end_ns - first_ns) // period_ns)
+        run_length += -(-(end_ns - first_ns) // period_ns)
 
 
-def _spells(life: Life) -> Iterator[tuple[int, int, ProbeResult]]:
+def _intervals(history: ContainerHistory) -> Iterator[tuple[int, int, ProbeResult]]:
     """Yield (start, end, result) for each interval in which the probe result is constant."""
-    up_ns = max(life.up_ns, life.started_ns)
-    yield life.started_ns, up_ns, _BAD
-    ill_ns = max(life.ill_ns, up_ns)
-    yield up_ns, ill_ns, _GOOD
-    if ill_ns < NEVER:
-        well_ns = max(life.well_ns, ill_ns)
-        yield ill_ns, well_ns, _BAD
-        yield well_ns, NEVER, _GOOD
+    up_ns = max(history.up_ns, history.started_ns)
+    yield history.started_ns, up_ns, _FAILURE
+    unhealthy_ns = max(history.unhealthy_ns, up_ns)
+    yield up_ns, unhealthy_ns, _SUCCESS
+    if unhealthy_ns < NEVER:
+        recovered_ns = max(history.recovered_ns, unhealthy_ns)
+        yield unhealthy_ns, recovered_ns, _FAILURE
+        yield recovered_ns, NEVER, _SUCCESS

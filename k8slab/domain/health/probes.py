@@ -69,7 +69,7 @@ class Probe:
 
 
 @dataclass(frozen=True)
-class Sight:
+class ProbeObservation:
     """The input to one step of a probe worker.
 
     result                : the result if the probe runs; None if the prober itself has an error
@@ -105,7 +105,7 @@ class ProbeWorker:
     ended: bool = False
 
 
-def step(probe: Probe, worker: ProbeWorker, sight: Sight) -> ProbeWorker:
+def step(probe: Probe, worker: ProbeWorker, observation: ProbeObservation) -> ProbeWorker:
     """Return the worker's state after one period.
 
     A result takes effect once it has occurred as many times in a row as its threshold. A failed liveness or startup
@@ -113,30 +113,30 @@ def step(probe: Probe, worker: ProbeWorker, sight: Sight) -> ProbeWorker:
     not needed again. The other two probes do not run until the startup probe has succeeded, and none runs during
     its initial delay.
     """
-    if sight.container is ProbedContainer.NO_POD_STATUS:
+    if observation.container is ProbedContainer.NO_POD_STATUS:
         return worker
-    if sight.pod_phase in ("Failed", "Succeeded"):
+    if observation.pod_phase in ("Failed", "Succeeded"):
         return replace(worker, ended=True)
-    if sight.container is ProbedContainer.NO_STATUS:
+    if observation.container is ProbedContainer.NO_STATUS:
         return worker
-    if sight.new_container:
+    if observation.new_container:
         worker = replace(worker, state=INITIAL_RESULT[probe.kind], on_hold=False)
     if worker.on_hold:
         return worker
-    if sight.container is not ProbedContainer.RUNNING:
-        over = sight.container is ProbedContainer.TERMINATED and sight.restart_policy == "Never"
-        return replace(worker, state=ProbeResult.FAILURE, ended=over)
-    if sight.deleting and probe.kind is not ProbeKind.READINESS:
+    if observation.container is not ProbedContainer.RUNNING:
+        ended = observation.container is ProbedContainer.TERMINATED and observation.restart_policy == "Never"
+        return replace(worker, state=ProbeResult.FAILURE, ended=ended)
+    if observation.deleting and probe.kind is not ProbeKind.READINESS:
         return replace(worker, state=ProbeResult.SUCCESS, ended=True)
-    if sight.container_age_seconds < probe.initial_delay_seconds or sight.started == (probe.kind is ProbeKind.STARTUP):
+    if observation.container_age_seconds < probe.initial_delay_seconds or observation.started == (probe.kind is ProbeKind.STARTUP):
         return worker
-    if sight.result is None:
+    if observation.result is None:
         return worker
     # An Unknown result counts as a failure, so that the container is not mistaken for healthy.
-    return _count(probe, worker, ProbeResult.SUCCESS if sight.result is ProbeResult.SUCCESS else ProbeResult.FAILURE)
+    return _record_result(probe, worker, ProbeResult.SUCCESS if observation.result is ProbeResult.SUCCESS else ProbeResult.FAILURE)
 
 
-def _count(probe: Probe, worker: ProbeWorker, result: ProbeResult) -> ProbeWorker:
+def _record_result(probe: Probe, worker: ProbeWorker, result: ProbeResult) -> ProbeWorker:
     length = worker.run_length + 1 if result is worker.run_result else 1
     threshold = {ProbeResult.SUCCESS: probe.success_threshold, ProbeResult.FAILURE: probe.failure_threshold}
     counted = replace(worker, run_result=result, run_length=length)

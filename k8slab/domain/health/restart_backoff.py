@@ -26,7 +26,7 @@ class ContainerState(Enum):
     UNKNOWN = "unknown"
 
 
-def restarts(restart_policy: str, state: ContainerState, exit_code: int = 0) -> bool:
+def should_restart(restart_policy: str, state: ContainerState, exit_code: int = 0) -> bool:
     """Return whether the kubelet starts the container.
 
     A running container is left alone. One that never ran, or whose state is unknown, is started. One that exited
@@ -42,7 +42,7 @@ def restarts(restart_policy: str, state: ContainerState, exit_code: int = 0) -> 
     return restart_policy == "Always" or (restart_policy == "OnFailure" and exit_code != 0)
 
 
-def moves_on(restarts_there: int, most: int | None) -> bool:
+def should_reschedule(restart_count: int, max_restarts: int | None) -> bool:
     """Return whether a failed pod has used up its restarts on one node and must be rescheduled.
 
     A limit of None means never, as in Kubernetes.
@@ -50,7 +50,7 @@ def moves_on(restarts_there: int, most: int | None) -> bool:
     >>> moves_on(2, 3), moves_on(3, 3), moves_on(99, None)
     (False, True, False)
     """
-    return most is not None and restarts_there >= most
+    return max_restarts is not None and restart_count >= max_restarts
 
 
 @dataclass(frozen=True)
@@ -80,25 +80,25 @@ class Backoff:
 
     def next(self, entry: BackoffEntry | None, now_ns: int, event_ns: int | None = None) -> BackoffEntry:
         """Return the entry after another failure at `event_ns`, which defaults to `now_ns`."""
-        if entry is None or self._quiet(entry, now_ns if event_ns is None else event_ns):
+        if entry is None or self._has_expired(entry, now_ns if event_ns is None else event_ns):
             return BackoffEntry(self.initial_ns, now_ns)
         return BackoffEntry(min(2 * entry.wait_ns, self.max_ns), now_ns)
 
-    def waits(self, entry: BackoffEntry | None, event_ns: int, now_ns: int) -> bool:
+    def in_backoff(self, entry: BackoffEntry | None, event_ns: int, now_ns: int) -> bool:
         """Return whether a container that exited at `event_ns` is still in backoff."""
-        return entry is not None and not self._quiet(entry, event_ns) and now_ns - event_ns < entry.wait_ns
+        return entry is not None and not self._has_expired(entry, event_ns) and now_ns - event_ns < entry.wait_ns
 
-    def waits_since_update(self, entry: BackoffEntry | None, now_ns: int) -> bool:
+    def in_backoff_since_update(self, entry: BackoffEntry | None, now_ns: int) -> bool:
         """Return whether the delay that began at the entry's last update is still running."""
-        if entry is None or self._quiet(entry, now_ns):
+        if entry is None or self._has_expired(entry, now_ns):
             return False
         return now_ns - entry.last_update_ns < entry.wait_ns
 
-    def forgets(self, entry: BackoffEntry, now_ns: int) -> bool:
+    def can_discard(self, entry: BackoffEntry, now_ns: int) -> bool:
         """Return whether the entry has expired and can be discarded."""
-        return self._quiet(entry, now_ns)
+        return self._has_expired(entry, now_ns)
 
-    def _quiet(self, entry: BackoffEntry, at_ns: int) -> bool:
+    def _has_expired(self, entry: BackoffEntry, at_ns: int) -> bool:
         return at_ns - entry.last_update_ns > 2 * self.max_ns
 
 
@@ -123,8 +123,8 @@ def restart_after_exit(
     failure. A container that ran for more than 2 * `max_ns` restarts immediately, and its next delay is the initial
     one.
     """
-    if not restarts(restart_policy, ContainerState.EXITED, exit_code):
+    if not should_restart(restart_policy, ContainerState.EXITED, exit_code):
         return RestartDecision(None, entry)
-    held = backoff.waits(entry, finished_ns, finished_ns)
-    at_ns = finished_ns + (entry.wait_ns if entry is not None and held else 0)
+    delayed = backoff.in_backoff(entry, finished_ns, finished_ns)
+    at_ns = finished_ns + (entry.wait_ns if entry is not None and delayed else 0)
     return RestartDecision(at_ns, backoff.next(entry, at_ns, finished_ns))

@@ -28,19 +28,19 @@ class NodeTemplate:
     taints: Taints = ()
 
     @property
-    def room(self) -> Ints:
+    def available(self) -> Ints:
         """int64[R]: the capacity that remains for pods other than DaemonSet pods."""
         return self.allocatable - self.overhead
 
 
-def named(template: NodeTemplate, name: str) -> NodeTemplate:
+def with_node_name(template: NodeTemplate, name: str) -> NodeTemplate:
     """Return a copy of the template with this node name and hostname."""
     return replace(template, name=name, labels={**template.labels, HOSTNAME: name})
 
 
-def columns_of(templates: Sequence[NodeTemplate], schema: ResourceSchema) -> NodeColumns:
+def template_columns(templates: Sequence[NodeTemplate], schema: ResourceSchema) -> NodeColumns:
     """Return node columns with one empty node per template."""
-    return with_templates(_no_nodes(schema), templates)
+    return with_templates(_empty_columns(schema), templates)
 
 
 def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> NodeColumns:
@@ -48,25 +48,25 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
 
     Each node gets a unique name, which is also its hostname unless the template sets one.
     """
-    count, more = len(nodes), len(templates)
-    none: Ints = np.zeros((len(nodes.schema), 0), dtype=np.int64)
-    names = [f"{one.name}#{number}" for number, one in enumerate(templates)]
-    told = [{HOSTNAME: name, **one.labels} for name, one in zip(names, templates, strict=True)]
+    count, added = len(nodes), len(templates)
+    empty: Ints = np.zeros((len(nodes.schema), 0), dtype=np.int64)
+    names = [f"{template.name}#{number}" for number, template in enumerate(templates)]
+    new_labels = [{HOSTNAME: name, **template.labels} for name, template in zip(names, templates, strict=True)]
     labels = {
-        key: (nodes.labels.get(key) or Codes.none(count)).joined(Codes.of([one.get(key) for one in told]))
-        for key in dict.fromkeys([*nodes.labels, *(key for one in told for key in one)])
+        key: (nodes.labels.get(key) or Codes.none(count)).joined(Codes.of([template.get(key) for template in new_labels]))
+        for key in dict.fromkeys([*nodes.labels, *(key for template in new_labels for key in template)])
     }
     return NodeColumns(
         schema=nodes.schema,
         names=Names([*nodes.names, *names]),
-        allocatable=np.concatenate([nodes.allocatable, none, *(one.allocatable[:, None] for one in templates)], axis=1),
-        requested=np.concatenate([nodes.requested, none, *(one.overhead[:, None] for one in templates)], axis=1),
-        alive=np.concatenate([nodes.alive, np.ones(more, dtype=np.bool_)]),
-        state=np.concatenate([nodes.state, np.zeros(more, dtype=np.int8)]),
-        taints=nodes.taints.joined(Codes.of([one.taints for one in templates])),
+        allocatable=np.concatenate([nodes.allocatable, empty, *(template.allocatable[:, None] for template in templates)], axis=1),
+        requested=np.concatenate([nodes.requested, empty, *(template.overhead[:, None] for template in templates)], axis=1),
+        alive=np.concatenate([nodes.alive, np.ones(added, dtype=np.bool_)]),
+        state=np.concatenate([nodes.state, np.zeros(added, dtype=np.int8)]),
+        taints=nodes.taints.joined(Codes.of([template.taints for template in templates])),
         labels=labels,
         arrays={},
-        images=nodes.images.joined(Codes.none(more)),
+        images=nodes.images.joined(Codes.none(added)),
         bound=nodes.bound,
         bound_specs=nodes.bound_specs,
         nominated=None,
@@ -74,7 +74,7 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
     )
 
 
-def _no_nodes(schema: ResourceSchema) -> NodeColumns:
+def _empty_columns(schema: ResourceSchema) -> NodeColumns:
     amounts: Ints = np.zeros((len(schema), 0), dtype=np.int64)
     return NodeColumns(
         schema=schema, names=Names([]), allocatable=amounts, requested=amounts, alive=np.zeros(0, dtype=np.bool_),

@@ -56,22 +56,22 @@ def threshold_step(
     `last_ns` is the time of the last scaling step, or None if there has been none.
     """
 
-    def cooled(cooldown_s: float) -> bool:
+    def cooldown_passed(cooldown_s: float) -> bool:
         return last_ns is None or now_ns - last_ns >= cooldown_s * SECOND_NS
 
     if cpu > config.target_cpu_utilization or memory > config.target_memory_utilization:
-        allowed = replicas < config.max_replicas and cooled(config.scale_up_cooldown)
+        allowed = replicas < config.max_replicas and cooldown_passed(config.scale_up_cooldown)
         return ScalingDirection.UP if allowed else ScalingDirection.NONE
     if cpu < config.target_cpu_utilization / 2 and memory < config.target_memory_utilization / 2:
-        allowed = replicas > config.min_replicas and cooled(config.scale_down_cooldown)
+        allowed = replicas > config.min_replicas and cooldown_passed(config.scale_down_cooldown)
         return ScalingDirection.DOWN if allowed else ScalingDirection.NONE
     return ScalingDirection.NONE
 
 
-def next_to_leave(replicas: Sequence[Pod]) -> Pod | None:
+def next_to_remove(replicas: Sequence[Pod]) -> Pod | None:
     """Return the replica to remove on scale-down: pods that are not running first, then the youngest.
 
     Among pods of equal age, the last one in the sequence is chosen.
     """
-    ranked = [(pod.phase is not PodPhase.RUNNING, to_ns(pod.created_at), place) for place, pod in enumerate(replicas)]
+    ranked = [(pod.phase is not PodPhase.RUNNING, to_ns(pod.created_at), position) for position, pod in enumerate(replicas)]
     return replicas[max(ranked)[2]] if ranked else None

@@ -12,12 +12,12 @@ from typing import Any, Final, Literal
 from k8slab.domain.raft import election, replication
 from k8slab.domain.raft.config import RaftConfig
 from k8slab.domain.raft.errors import EntryTooLarge
-from k8slab.domain.raft.follower import CANDIDATE, FOLLOWER, Handler
-from k8slab.domain.raft.leader import LEADER
+from k8slab.domain.raft.follower import CANDIDATE_HANDLERS, FOLLOWER_HANDLERS, Handler
+from k8slab.domain.raft.leader import LEADER_HANDLERS
 from k8slab.domain.raft.log import Log
 from k8slab.domain.raft.membership import Change, Membership, MembershipChange, Transition
 from k8slab.domain.raft.messages import (
-    NOBODY,
+    NO_MEMBER,
     RESPONSES,
     Entry,
     HardState,
@@ -31,15 +31,15 @@ from k8slab.domain.raft.progress import NO_LIMIT
 from k8slab.domain.raft.quorum import MemberId
 from k8slab.domain.raft.reads import PendingReads
 from k8slab.domain.raft.timeouts import ElectionTimeouts
-from k8slab.domain.raft.tracker import Tracker
+from k8slab.domain.raft.tracker import ProgressTracker
 from k8slab.errors import InputError, StateConflict
 
 Role = Literal["follower", "pre_candidate", "candidate", "leader"]
 _HANDLERS: Final[Mapping[Role, Mapping[str, Handler]]] = {
-    "follower": FOLLOWER,
-    "pre_candidate": CANDIDATE,
-    "candidate": CANDIDATE,
-    "leader": LEADER,
+    "follower": FOLLOWER_HANDLERS,
+    "pre_candidate": CANDIDATE_HANDLERS,
+    "candidate": CANDIDATE_HANDLERS,
+    "leader": LEADER_HANDLERS,
 }
 _LEAVE_JOINT: Final = MembershipChange(())
 
@@ -115,10 +115,10 @@ class Raft:
         self.log = log if log is not None else self._empty_log()
         self.role: Role = "follower"
         self.term = 0
-        self.vote: MemberId = NOBODY
-        self.leader: MemberId = NOBODY
-        self.transferee: MemberId = NOBODY
-        self.tracker = Tracker(self.config)
+        self.vote: MemberId = NO_MEMBER
+        self.leader: MemberId = NO_MEMBER
+        self.transferee: MemberId = NO_MEMBER
+        self.tracker = ProgressTracker(self.config)
         self.pending_change_index = 0
         self.uncommitted_bytes = 0
         self.election_elapsed = 0
@@ -132,9 +132,9 @@ class Raft:
         self._timeouts = ElectionTimeouts(self.config.seed, member_id)
         self._outstanding: Ready | None = None
         membership = members if isinstance(members, Membership) else Membership.of(members)
-        self.tracker.change(membership, (), self.log.last_index)
+        self.tracker.set_membership(membership, (), self.log.last_index)
         self._load(hard_state if hard_state is not None else HardState())
-        self.become_follower(self.term, NOBODY)
+        self.become_follower(self.term, NO_MEMBER)
         self._kept = self.hard_state
 
     def _empty_log(self) -> Log:
@@ -162,7 +162,7 @@ class Raft:
             if self.config.check_quorum:
                 self.check_quorum()
             if self.role == "leader":
-                self.transferee = NOBODY  # Abort a leadership transfer that has timed out.
+                self.transferee = NO_MEMBER  # Abort a leadership transfer that has timed out.
         if self.role == "leader" and self.heartbeat_elapsed >= self.config.heartbeat_ticks:
             self.heartbeat_elapsed = 0
             self.heartbeat()
@@ -185,10 +185,10 @@ class Raft:
         if kind in RESPONSES and message.source not in self.tracker.progress:
             # A removed member still receives its self-addressed responses. Ignore them without rejecting.
             return message.source == self.member_id
-        if message.term and not self._minds(message):
+        if message.term and not self._check_term(message):
             return True
         if kind in ("vote", "pre_vote"):
-            election.answer_vote(self, message)
+            election.handle_vote_request(self, message)
             return True
         handler = _HANDLERS[self.role].get(kind)
         return handler is None or handler(self, message) is not False
@@ -213,10 +213,10 @@ class Raft:
             If a payload exceeds `RaftConfig.max_entry_bytes`.
         """
         size, limit = self.config.payload_bytes, self.config.max_entry_bytes
-        if limit < NO_LIMIT and any(size(one) > limit for one in data):
-            largest = max(size(one) for one in data)
+        if limit < NO_LIMIT and any(size(payload) > limit for payload in data):
+            largest = max(size(payload) for payload in data)
             raise EntryTooLarge(f"cannot propose an entry of {largest:,} bytes: max_entry_bytes is {limit:,}")
-        return self.step(Message("propose", self.member_id, entries=tuple(Entry(0, 0, one) for one in data)))
+        return self.step(Message("propose", self.member_id, entries=tuple(Entry(0, 0, payload) for payload in data)))
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:
         """Propose a membership change.
@@ -239,7 +239,7 @@ class Raft:
 
     def campaign(self) -> None:
         """Start an election now. Has no effect on a leader or a learner."""
-        election.stand(self, "pre_vote" if self.config.pre_vote else "vote")
+        election.start_election(self, "pre_vote" if self.config.pre_vote else "vote")
 
     def heartbeat(self) -> None:
         """Broadcast a heartbeat if this member is the leader."""
@@ -251,8 +251,8 @@ class Raft:
         if self.role != "leader":
             return
         if not self.tracker.quorum_active(self.member_id):
-            self.become_follower(self.term, NOBODY)
-        self.tracker.forget_activity(self.member_id)
+            self.become_follower(self.term, NO_MEMBER)
+        self.tracker.reset_activity(self.member_id)
 
     def read(self, context: Any) -> bool:
         """Request the index that a linearizable read must wait for (ReadIndex, thesis §6.4).
@@ -289,7 +289,7 @@ class Raft:
     def forget_leader(self) -> None:
         """Clear a follower's leader, so that it can vote immediately. Has no effect with lease reads."""
         if self.role == "follower" and not self.config.lease_reads:
-            self.leader = NOBODY
+            self.leader = NO_MEMBER
 
     def report_unreachable(self, member: MemberId) -> None:
         """Report a lost message. The leader then probes that member, one message at a time.
@@ -340,9 +340,9 @@ class Raft:
         MembershipError
             If the change is invalid in the current membership.
         """
-        membership, fresh = self.tracker.membership.after(change)
-        self.tracker.change(membership, fresh, self.log.last_index)
-        self._adopt(membership)
+        membership, added = self.tracker.membership.after(change)
+        self.tracker.set_membership(membership, added, self.log.last_index)
+        self._switch_to_membership(membership)
         return membership
 
     def offer_snapshot(self, snapshot: Snapshot) -> None:
@@ -386,15 +386,15 @@ class Raft:
     def has_ready(self) -> bool:
         """Whether `ready` would return any work."""
         # Called twice per event, so avoid allocating tuples or lists.
-        log, kept = self.log, self._kept
+        log, previous = self.log, self._kept
         return bool(
             self.messages
             or self.replies
             or self.read_states
             or log.storing < log.base_index + len(log.entries)
-            or log.committed != kept.commit
-            or self.term != kept.term
-            or self.vote != kept.vote
+            or log.committed != previous.commit
+            or self.term != previous.term
+            or self.vote != previous.vote
             or log.snapshot_to_store is not None
             or log.may_apply(unstable=not self.config.async_storage)
         )
@@ -414,33 +414,33 @@ class Raft:
         """
         if self._outstanding is not None:
             raise StateConflict("the previous Ready is not acknowledged: call advance() before the next ready()")
-        log, state, kept = self.log, self.hard_state, self._kept
+        log, state, previous = self.log, self.hard_state, self._kept
         entries, snapshot = log.unstored, log.snapshot_to_store
         committed = log.to_apply(unstable=self._applies_unstable)
-        replies, own = self._split_replies() if self.replies else ((), ())
+        replies, self_replies = self._split_replies() if self.replies else ((), ())
         # Positional arguments are faster, and this call takes a tenth of the time of a commit.
         ready = Ready(
-            state if state != kept else None,
-            bool(entries) or snapshot is not None or state.term != kept.term or state.vote != kept.vote,
+            state if state != previous else None,
+            bool(entries) or snapshot is not None or state.term != previous.term or state.vote != previous.vote,
             snapshot,
             entries,
             tuple(self.messages),
             replies,
             committed,
             tuple(self.read_states),
-            own,
-            self._token(snapshot),
+            self_replies,
+            self._store_token(snapshot),
         )
-        self._hand_out(ready, state)
+        self._accept_ready(ready, state)
         return ready
 
     def _split_replies(self) -> tuple[tuple[Message, ...], tuple[Message, ...]]:
         """Return the responses for other members and the self-addressed responses."""
-        me = self.member_id
-        others = tuple([reply for reply in self.replies if reply.target != me])
+        self_id = self.member_id
+        others = tuple([reply for reply in self.replies if reply.target != self_id])
         if len(others) == len(self.replies):
             return others, ()
-        return others, tuple([reply for reply in self.replies if reply.target == me])
+        return others, tuple([reply for reply in self.replies if reply.target == self_id])
 
     def advance(self, ready: Ready) -> None:
         """Acknowledge that a batch has been persisted and applied.
@@ -482,7 +482,7 @@ class Raft:
         if not ready.committed:
             return
         self.log.applied_entries(ready.committed)
-        replication.release(self, ready.committed)
+        replication.release_uncommitted(self, ready.committed)
         if (
             self.role == "leader"
             and self.tracker.membership.auto_leave
@@ -495,14 +495,14 @@ class Raft:
         # A synchronous driver persists a batch before applying it, so a committed entry may still be unstable.
         return not self.config.async_storage
 
-    def _token(self, snapshot: Snapshot | None) -> StoreToken:
+    def _store_token(self, snapshot: Snapshot | None) -> StoreToken:
         log = self.log
         last = log.base_index + len(log.entries)
         if log.stable < last:
             return StoreToken(self.term, last, log.last_term, snapshot.index if snapshot else 0)
         return StoreToken(self.term, 0, 0, snapshot.index if snapshot else 0)
 
-    def _hand_out(self, ready: Ready, state: HardState) -> None:
+    def _accept_ready(self, ready: Ready, state: HardState) -> None:
         if self.messages:
             self.messages = []
         if self.replies:
@@ -537,7 +537,7 @@ class Raft:
         """Become a pre-candidate, without changing the term or the vote (thesis §9.6)."""
         assert self.role != "leader", f"leader {self.member_id} of term {self.term} cannot become a candidate"
         self.role = "pre_candidate"
-        self.leader = NOBODY
+        self.leader = NO_MEMBER
         self.tracker.votes.clear()
 
     def become_candidate(self) -> None:
@@ -554,22 +554,22 @@ class Raft:
         self._reset(self.term)
         self.role = "leader"
         self.leader = self.member_id
-        own = self.tracker.progress[self.member_id]
-        own.become_replicate()
-        own.recent_active = True
+        self_progress = self.tracker.progress[self.member_id]
+        self_progress.become_replicate()
+        self_progress.recent_active = True
         # The log may hold an unapplied membership change. Allow no other until the whole log is applied (Raft §6).
         self.pending_change_index = self.log.last_index
         if self.config.election_entry:
-            replication.append_own(self, (Entry(0, 0),))
+            replication.append_entries(self, (Entry(0, 0),))
 
     def _reset(self, term: int) -> None:
         if term != self.term:
-            self.term, self.vote = term, NOBODY
-        self.leader = NOBODY
+            self.term, self.vote = term, NO_MEMBER
+        self.leader = NO_MEMBER
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = self._timeouts.draw(self.config.election_ticks)
-        self.transferee = NOBODY
+        self.transferee = NO_MEMBER
         self.tracker.reset(self.member_id, self.log.last_index)
         self.pending_change_index = 0
         self.uncommitted_bytes = 0
@@ -577,35 +577,35 @@ class Raft:
 
     # -- terms (Raft §5.1) -------------------------------------------------------
 
-    def _minds(self, message: Message) -> bool:
+    def _check_term(self, message: Message) -> bool:
         """Handle a difference in terms, and return whether the message needs further processing."""
         if message.term > self.term:
-            return self._meet_newer_term(message)
+            return self._handle_newer_term(message)
         if message.term < self.term:
-            self._answer_older_term(message)
+            self._handle_stale_term(message)
             return False
         return True
 
-    def _meet_newer_term(self, message: Message) -> bool:
+    def _handle_newer_term(self, message: Message) -> bool:
         kind = message.kind
         if kind in ("vote", "pre_vote") and election.ignores_candidate(self, message):
             return False
         # A pre-vote request, and a response that grants it, carry a future term that must not be adopted.
         if kind == "pre_vote" or (kind == "pre_vote_resp" and not message.reject):
             return True
-        leads = kind in ("append", "heartbeat", "snapshot")
-        self.become_follower(message.term, message.source if leads else NOBODY)
+        from_leader = kind in ("append", "heartbeat", "snapshot")
+        self.become_follower(message.term, message.source if from_leader else NO_MEMBER)
         return True
 
-    def _answer_older_term(self, message: Message) -> None:
+    def _handle_stale_term(self, message: Message) -> None:
         """Ignore a message from a stale term, unless the sender needs to learn the current term.
 
         With PreVote or CheckQuorum, a member that reached a higher term while partitioned cannot spread that term by
         campaigning. Its response to the stale leader forces an election, which lets it rejoin (thesis §9.6).
         """
         config = self.config
-        speaks = config.check_quorum or config.pre_vote or config.answer_older_terms
-        if message.kind in ("append", "heartbeat") and speaks:
+        responds = config.check_quorum or config.pre_vote or config.answer_older_terms
+        if message.kind in ("append", "heartbeat") and responds:
             self.reply(Message("append_resp", self.member_id, message.source, self.term))
         elif message.kind == "pre_vote":
             self.reply(Message("pre_vote_resp", self.member_id, message.source, self.term, reject=True))
@@ -635,20 +635,20 @@ class Raft:
         """
         self.replies.append(message)
 
-    def _adopt(self, membership: Membership) -> None:
+    def _switch_to_membership(self, membership: Membership) -> None:
         """Update a leader's state after a membership change takes effect."""
         if self.role != "leader":
             return
-        own = self.tracker.progress.get(self.member_id)
-        if own is None or own.is_learner:
+        self_progress = self.tracker.progress.get(self.member_id)
+        if self_progress is None or self_progress.is_learner:
             if self.config.step_down_on_removal:
-                self.become_follower(self.term, NOBODY)
+                self.become_follower(self.term, NO_MEMBER)
             return
         if replication.maybe_commit(self):
             # The new quorum may be smaller, which can commit more entries.
             replication.broadcast_append(self)
         else:
             for member in self.peers:
-                replication.send_append(self, member, even_empty=False)
+                replication.send_append(self, member, send_if_empty=False)
         if self.transferee not in membership.all_voters:
-            self.transferee = NOBODY
+            self.transferee = NO_MEMBER

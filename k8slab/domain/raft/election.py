@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from k8slab.domain.raft.messages import NOBODY, RESPONSE_OF, TRANSFER, Message, VoteKind
+from k8slab.domain.raft.messages import NO_MEMBER, RESPONSE_OF, TRANSFER, Message, VoteKind
 from k8slab.domain.raft.replication import broadcast_append
 
 if TYPE_CHECKING:
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 Campaign = Literal["pre_vote", "vote", "transfer"]
 
 
-def stand(raft: Raft, campaign: Campaign) -> None:
+def start_election(raft: Raft, campaign: Campaign) -> None:
     """Start an election, unless the member is leader, is not promotable or has an unapplied membership change."""
     if raft.role == "leader" or not raft.is_promotable or raft.log.has_unapplied_change:
         return
-    ask_for_votes(raft, campaign)
+    request_votes(raft, campaign)
 
 
-def ask_for_votes(raft: Raft, campaign: Campaign) -> None:
+def request_votes(raft: Raft, campaign: Campaign) -> None:
     """Become a candidate or pre-candidate, vote for this member and request the other votes."""
     kind: VoteKind = "pre_vote" if campaign == "pre_vote" else "vote"
     if kind == "pre_vote":
@@ -30,13 +30,13 @@ def ask_for_votes(raft: Raft, campaign: Campaign) -> None:
         raft.become_candidate()
         term = raft.term
     context = TRANSFER if campaign == "transfer" else None
-    log, me = raft.log, raft.member_id
+    log, self_id = raft.log, raft.member_id
     for voter in sorted(raft.tracker.membership.all_voters):
-        if voter == me:
+        if voter == self_id:
             # The candidate's own vote counts only once it is durable, like any other vote.
-            raft.reply(Message(RESPONSE_OF[kind], me, me, term))
+            raft.reply(Message(RESPONSE_OF[kind], self_id, self_id, term))
         else:
-            raft.messages.append(Message(kind, me, voter, term, log.last_index, log.last_term, context=context))
+            raft.messages.append(Message(kind, self_id, voter, term, log.last_index, log.last_term, context=context))
 
 
 def ignores_candidate(raft: Raft, message: Message) -> bool:
@@ -45,22 +45,22 @@ def ignores_candidate(raft: Raft, message: Message) -> bool:
     return (
         config.check_quorum
         and config.leader_stickiness
-        and raft.leader != NOBODY
+        and raft.leader != NO_MEMBER
         and raft.election_elapsed < config.election_ticks
         and message.context != TRANSFER
     )
 
 
-def answer_vote(raft: Raft, message: Message) -> None:
+def handle_vote_request(raft: Raft, message: Message) -> None:
     """Grant the vote to at most one candidate per term, and only if its log is at least as up to date.
 
     A pre-vote is not recorded and is not binding. Learners also vote, because the candidate may know of a
     promotion that they have not applied yet.
     """
     kind: VoteKind = "pre_vote" if message.kind == "pre_vote" else "vote"
-    free = raft.vote == NOBODY and raft.leader == NOBODY
-    may = raft.vote == message.source or free or (kind == "pre_vote" and message.term > raft.term)
-    if may and raft.log.is_up_to_date(message.index, message.log_term):
+    undecided = raft.vote == NO_MEMBER and raft.leader == NO_MEMBER
+    can_vote = raft.vote == message.source or undecided or (kind == "pre_vote" and message.term > raft.term)
+    if can_vote and raft.log.is_up_to_date(message.index, message.log_term):
         # Respond with the term of the request, which for a pre-vote is ahead of the local term.
         raft.reply(Message(RESPONSE_OF[kind], raft.member_id, message.source, message.term))
         if kind == "vote":
@@ -70,16 +70,16 @@ def answer_vote(raft: Raft, message: Message) -> None:
         raft.reply(Message(RESPONSE_OF[kind], raft.member_id, message.source, raft.term, reject=True))
 
 
-def count_vote(raft: Raft, message: Message) -> None:
+def handle_vote_response(raft: Raft, message: Message) -> None:
     """Count a vote. With a majority, a candidate becomes leader and a pre-candidate becomes candidate."""
-    asked: VoteKind = "pre_vote" if raft.role == "pre_candidate" else "vote"
-    if message.kind != RESPONSE_OF[asked]:
+    request_kind: VoteKind = "pre_vote" if raft.role == "pre_candidate" else "vote"
+    if message.kind != RESPONSE_OF[request_kind]:
         return
     result = raft.tracker.record_vote(message.source, not message.reject)
     if result == "lost":
-        raft.become_follower(raft.term, NOBODY)
-    elif result == "won" and asked == "pre_vote":
-        ask_for_votes(raft, "vote")
+        raft.become_follower(raft.term, NO_MEMBER)
+    elif result == "won" and request_kind == "pre_vote":
+        request_votes(raft, "vote")
     elif result == "won":
         raft.become_leader()
         broadcast_append(raft)

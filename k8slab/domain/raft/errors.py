@@ -14,8 +14,9 @@ StateConflict
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
+from k8slab._lazy import lazy_getattr
 from k8slab.errors import InputError, StateConflict
 
 Reason = Literal["already_joint", "bad_input", "empty_voters", "in_joint", "no_voters", "not_joint", "not_simple"]
@@ -45,7 +46,7 @@ class ForeignMessage(InputError):
     """A message has the wrong cluster or recipient, or comes from a non-member. The member keeps running."""
 
 
-class StoreLies(StateConflict):
+class StoreCorrupted(StateConflict):
     """The stored state is inconsistent. Starting a member from it could violate safety."""
 
 
@@ -63,3 +64,7 @@ class NotLeader(StateConflict):
 
 class NotCommitted(NotLeader):
     """A proposal did not reach a majority in time. It may still commit, so check the state before retrying."""
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

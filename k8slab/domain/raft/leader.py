@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 from k8slab.domain.raft.errors import MembershipError
 from k8slab.domain.raft.follower import Handler
 from k8slab.domain.raft.membership import MembershipChange
-from k8slab.domain.raft.messages import NOBODY, Entry, Message, ReadState
+from k8slab.domain.raft.messages import NO_MEMBER, Entry, Message, ReadState
 from k8slab.domain.raft.progress import Progress
 from k8slab.domain.raft.quorum import MemberId
 from k8slab.domain.raft.replication import (
-    append_own,
+    append_entries,
     broadcast_append,
     broadcast_heartbeat,
     maybe_commit,
@@ -26,17 +26,17 @@ if TYPE_CHECKING:
 # -- proposals (Raft §5.3, §6) ---------------------------------------------------
 
 
-def take_proposal(raft: Raft, message: Message) -> bool:
+def handle_proposal(raft: Raft, message: Message) -> bool:
     """Append and replicate a proposal. Return False if it is dropped."""
-    if raft.member_id not in raft.tracker.progress or raft.transferee != NOBODY:
+    if raft.member_id not in raft.tracker.progress or raft.transferee != NO_MEMBER:
         return False
-    if not append_own(raft, tuple(_admitted(raft, message.entries))):
+    if not append_entries(raft, tuple(_validate_entries(raft, message.entries))):
         return False
     broadcast_append(raft)
     return True
 
 
-def _admitted(raft: Raft, entries: tuple[Entry, ...]) -> list[Entry]:
+def _validate_entries(raft: Raft, entries: tuple[Entry, ...]) -> list[Entry]:
     """Return the entries, with each invalid membership change replaced by an empty entry."""
     admitted = []
     for index, entry in enumerate(entries, raft.log.last_index + 1):
@@ -52,8 +52,8 @@ def _admitted(raft: Raft, entries: tuple[Entry, ...]) -> list[Entry]:
 def _may_change(raft: Raft, change: MembershipChange) -> bool:
     """Return whether a change is allowed: none is pending, and it is empty if and only if the state is joint."""
     membership, pending = raft.tracker.membership, raft.pending_change_index > raft.log.applied
-    leaves = not change.changes
-    if pending or leaves != membership.is_joint:
+    leaves_joint = not change.changes
+    if pending or leaves_joint != membership.is_joint:
         return False
     try:
         membership.after(change)
@@ -65,16 +65,16 @@ def _may_change(raft: Raft, change: MembershipChange) -> bool:
 # -- follower responses (Raft §5.3) ----------------------------------------------
 
 
-def note_append_response(raft: Raft, message: Message) -> None:
+def handle_append_response(raft: Raft, message: Message) -> None:
     progress = raft.tracker.progress[message.source]
     progress.recent_active = True
     if message.reject:
-        _retry_earlier(raft, message, progress)
+        _handle_rejection(raft, message, progress)
     else:
-        _note_match(raft, message, progress)
+        _handle_match(raft, message, progress)
 
 
-def _retry_earlier(raft: Raft, message: Message, progress: Progress) -> None:
+def _handle_rejection(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.hint
     if message.log_term > 0:
         # Entries with a later term than the follower's entry at the hint cannot match, so skip them.
@@ -85,27 +85,27 @@ def _retry_earlier(raft: Raft, message: Message, progress: Progress) -> None:
         send_append(raft, message.source)
 
 
-def _note_match(raft: Raft, message: Message, progress: Progress) -> None:
+def _handle_match(raft: Raft, message: Message, progress: Progress) -> None:
     # A probe that only confirms the known match index still ends the probe state.
-    met = progress.match == message.index and progress.state == "probe"
-    if not progress.maybe_update(message.index) and not met:
+    probe_confirmed = progress.match == message.index and progress.state == "probe"
+    if not progress.maybe_update(message.index) and not probe_confirmed:
         return
-    _follow_on(raft, message.index, progress)
-    member, me = message.source, raft.member_id
+    _advance_progress(raft, message.index, progress)
+    member, self_id = message.source, raft.member_id
     if maybe_commit(raft):
         release_early_reads(raft)
         broadcast_append(raft)
-    elif member != me and progress.can_learn_commit(raft.log.committed):
+    elif member != self_id and progress.can_learn_commit(raft.log.committed):
         send_append(raft, member)
-    if member != me:
+    if member != self_id:
         # The response may have freed several slots of the in-flight window.
-        while send_append(raft, member, even_empty=False):
+        while send_append(raft, member, send_if_empty=False):
             pass
     if member == raft.transferee and progress.match == raft.log.last_index:
         send_timeout_now(raft, member)
 
 
-def _follow_on(raft: Raft, index: int, progress: Progress) -> None:
+def _advance_progress(raft: Raft, index: int, progress: Progress) -> None:
     """Update a follower's progress state after it acknowledges `index`."""
     if progress.state == "replicate":
         progress.inflights.free_up_to(index)
@@ -117,7 +117,7 @@ def _follow_on(raft: Raft, index: int, progress: Progress) -> None:
         progress.become_replicate()
 
 
-def note_heartbeat_response(raft: Raft, message: Message) -> None:
+def handle_heartbeat_response(raft: Raft, message: Message) -> None:
     progress = raft.tracker.progress[message.source]
     progress.recent_active = True
     progress.flow_paused = False
@@ -125,13 +125,13 @@ def note_heartbeat_response(raft: Raft, message: Message) -> None:
         send_append(raft, message.source)
     if not raft.config.lease_reads and message.context is not None:
         raft.reads.acknowledge(message.source, message.context)
-        _answer_confirmed(raft)
+        _answer_confirmed_reads(raft)
 
 
 # -- reads (thesis §6.4) ---------------------------------------------------------
 
 
-def take_read(raft: Raft, message: Message) -> None:
+def handle_read_index(raft: Raft, message: Message) -> None:
     """Determine the index that the state machine must reach for the read to be linearizable."""
     if raft.tracker.is_singleton:
         answer_read(raft, message, raft.log.committed)
@@ -139,7 +139,7 @@ def take_read(raft: Raft, message: Message) -> None:
         # A leader does not know the latest commit index until it commits an entry in its own term.
         raft.early_reads.append(message)
     else:
-        _confirm_lead(raft, message)
+        _confirm_leadership(raft, message)
 
 
 def release_early_reads(raft: Raft) -> None:
@@ -147,10 +147,10 @@ def release_early_reads(raft: Raft) -> None:
     if raft.early_reads and raft.log.term(raft.log.committed) == raft.term:
         waiting, raft.early_reads = raft.early_reads, []
         for message in waiting:
-            _confirm_lead(raft, message)
+            _confirm_leadership(raft, message)
 
 
-def _confirm_lead(raft: Raft, message: Message) -> None:
+def _confirm_leadership(raft: Raft, message: Message) -> None:
     if raft.config.lease_reads:
         answer_read(raft, message, raft.log.committed)
         return
@@ -159,17 +159,17 @@ def _confirm_lead(raft: Raft, message: Message) -> None:
     broadcast_heartbeat(raft, number)
     if raft.tracker.membership.members == {raft.member_id}:
         # The only member of a joint configuration is a quorum by itself, and no response will arrive.
-        _answer_confirmed(raft)
+        _answer_confirmed_reads(raft)
 
 
-def _answer_confirmed(raft: Raft) -> None:
-    for read in raft.reads.take_until(raft.tracker.confirmed(raft.reads.acks)):
+def _answer_confirmed_reads(raft: Raft) -> None:
+    for read in raft.reads.take_until(raft.tracker.confirmed_read(raft.reads.acks)):
         answer_read(raft, read.request, read.index)
 
 
 def answer_read(raft: Raft, request: Message, index: int) -> None:
     """Return a read index to the requester: the local driver or another member."""
-    if request.source in (NOBODY, raft.member_id):
+    if request.source in (NO_MEMBER, raft.member_id):
         raft.read_states.append(ReadState(index, request.context))
     else:
         raft.messages.append(
@@ -180,7 +180,7 @@ def answer_read(raft: Raft, request: Message, index: int) -> None:
 # -- leadership transfer (thesis §3.10) ------------------------------------------
 
 
-def transfer(raft: Raft, message: Message) -> bool | None:
+def handle_transfer(raft: Raft, message: Message) -> bool | None:
     """Start a leadership transfer: bring the target's log up to date, then send it TimeoutNow."""
     target = message.source
     progress = raft.tracker.progress.get(target)
@@ -188,7 +188,7 @@ def transfer(raft: Raft, message: Message) -> bool | None:
         return False
     if progress.is_learner or target == raft.transferee:
         return None
-    raft.transferee = NOBODY
+    raft.transferee = NO_MEMBER
     if target == raft.member_id:
         return None
     # The transfer is aborted unless it completes within one election timeout.
@@ -205,10 +205,10 @@ def send_timeout_now(raft: Raft, target: MemberId) -> None:
     raft.messages.append(Message("timeout_now", raft.member_id, target, raft.term))
 
 
-LEADER: Final[Mapping[str, Handler]] = {
-    "append_resp": note_append_response,
-    "heartbeat_resp": note_heartbeat_response,
-    "propose": take_proposal,
-    "read_index": take_read,
-    "transfer_leader": transfer,
+LEADER_HANDLERS: Final[Mapping[str, Handler]] = {
+    "append_resp": handle_append_response,
+    "heartbeat_resp": handle_heartbeat_response,
+    "propose": handle_proposal,
+    "read_index": handle_read_index,
+    "transfer_leader": handle_transfer,
 }

@@ -41,20 +41,20 @@ def payload_size(data: Any) -> int:
 def entry_size(entry: Entry, payload_bytes: PayloadSize = payload_size) -> int:
     """Return the encoded size of an entry in bytes: the payload, plus index, term and lengths as varints."""
     payload = payload_bytes(entry.data)
-    size = 2 + _varint(entry.index) + _varint(entry.term)
+    size = 2 + _varint_size(entry.index) + _varint_size(entry.term)
     if isinstance(entry.data, MembershipChange):
         size += 2  # The entry type, which normal entries omit.
-    return size + (1 + _varint(payload) + payload if payload else 0)
+    return size + (1 + _varint_size(payload) + payload if payload else 0)
 
 
-def payload_sizes(entries: Iterable[Entry], payload_bytes: PayloadSize = payload_size) -> int:
+def total_payload_size(entries: Iterable[Entry], payload_bytes: PayloadSize = payload_size) -> int:
     total = 0
     for entry in entries:
         total += payload_bytes(entry.data)
     return total
 
 
-def within(entries: Sequence[Entry], max_bytes: int, size: Callable[[Entry], int]) -> Sequence[Entry]:
+def limit_size(entries: Sequence[Entry], max_bytes: int, size: Callable[[Entry], int]) -> Sequence[Entry]:
     """Return the longest prefix of `entries` that fits in `max_bytes`, but at least one entry."""
     if max_bytes >= NO_LIMIT:
         return entries
@@ -66,7 +66,7 @@ def within(entries: Sequence[Entry], max_bytes: int, size: Callable[[Entry], int
     return entries
 
 
-def _varint(number: int) -> int:
+def _varint_size(number: int) -> int:
     return max(1, (number.bit_length() + 6) // 7)
 
 
@@ -139,7 +139,7 @@ class Log:
         entries = self.entries[first - 1 - self.base_index : last - self.base_index]
         if max_bytes >= NO_LIMIT:
             return tuple(entries)
-        return tuple(within(entries, max_bytes, self._wire_size))
+        return tuple(limit_size(entries, max_bytes, self._wire_size))
 
     def find_conflict(self, entries: Iterable[Entry]) -> int:
         """Return the index of the first entry that is new or conflicts with the log, or 0."""
@@ -155,11 +155,11 @@ class Log:
         optimization at the end of Raft §5.3). An index with an unknown term is returned unchanged, with term 0.
         """
         while index > 0:
-            own = self.term(index)
-            if own is None:
+            local_term = self.term(index)
+            if local_term is None:
                 return index, 0
-            if own <= term:
-                return index, own
+            if local_term <= term:
+                return index, local_term
             index -= 1
         return 0, 0
 
@@ -263,8 +263,8 @@ class Log:
         if not self.may_apply(unstable=unstable):
             return ()
         last = self.committed if unstable else min(self.committed, self.stable)
-        room = self._max_applying_bytes - self._applying_bytes
-        return self.slice(self.applying + 1, last, NO_LIMIT if self._max_applying_bytes >= NO_LIMIT else room)
+        budget_bytes = self._max_applying_bytes - self._applying_bytes
+        return self.slice(self.applying + 1, last, NO_LIMIT if self._max_applying_bytes >= NO_LIMIT else budget_bytes)
 
     def start_applying(self, entries: Sequence[Entry], *, unstable: bool) -> None:
         """Mark the entries as being applied."""
@@ -291,8 +291,8 @@ class Log:
     @property
     def has_unapplied_change(self) -> bool:
         """Whether a committed membership change is not yet applied."""
-        waiting = self.entries[max(0, self.applied - self.base_index) : self.committed - self.base_index]
-        return any(isinstance(entry.data, MembershipChange) for entry in waiting)
+        unapplied = self.entries[max(0, self.applied - self.base_index) : self.committed - self.base_index]
+        return any(isinstance(entry.data, MembershipChange) for entry in unapplied)
 
     # -- compaction (Raft §7) ------------------------------------------------------
 
@@ -307,11 +307,11 @@ class Log:
         """Discard the entries up to `index`, which a snapshot must cover."""
         if index <= self.base_index:
             raise InputError(f"cannot compact to {index}: entries up to {self.base_index} are already compacted")
-        kept = self.snapshot.index if self.snapshot is not None else 0
-        if index > kept:
-            raise InputError(f"cannot compact to {index}: the latest snapshot ends at index {kept}")
+        covered = self.snapshot.index if self.snapshot is not None else 0
+        if index > covered:
+            raise InputError(f"cannot compact to {index}: the latest snapshot ends at index {covered}")
         term = self.term(index)
-        assert term is not None, f"entry {index} is covered by snapshot {kept} but not in the log"
+        assert term is not None, f"entry {index} is covered by snapshot {covered} but not in the log"
         del self.entries[: index - self.base_index]
         self.base_index, self.base_term = index, term
 

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.raft.errors import MembershipError
 from k8slab.domain.raft.quorum import MemberId
 
 ChangeKind = Literal["voter", "learner", "remove", "update"]
 Transition = Literal["auto", "implicit", "explicit"]
-NOBODY_ELSE: frozenset[MemberId] = frozenset()
+NO_MEMBERS: frozenset[MemberId] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -77,10 +78,10 @@ class Membership:
     auto_leave    : whether the leader leaves the joint configuration automatically
     """
 
-    voters: frozenset[MemberId] = NOBODY_ELSE
-    outgoing: frozenset[MemberId] = NOBODY_ELSE
-    learners: frozenset[MemberId] = NOBODY_ELSE
-    learners_next: frozenset[MemberId] = NOBODY_ELSE
+    voters: frozenset[MemberId] = NO_MEMBERS
+    outgoing: frozenset[MemberId] = NO_MEMBERS
+    learners: frozenset[MemberId] = NO_MEMBERS
+    learners_next: frozenset[MemberId] = NO_MEMBERS
     auto_leave: bool = False
 
     @classmethod
@@ -99,10 +100,10 @@ class Membership:
         True
         """
         sets = {
-            "voters": _once("voters", voters),
-            "outgoing": _once("outgoing", outgoing),
-            "learners": _once("learners", learners),
-            "learners_next": _once("learners_next", learners_next),
+            "voters": _unique_members("voters", voters),
+            "outgoing": _unique_members("outgoing", outgoing),
+            "learners": _unique_members("learners", learners),
+            "learners_next": _unique_members("learners_next", learners_next),
         }
         membership = cls(**sets, auto_leave=auto_leave)
         membership.check()
@@ -128,15 +129,15 @@ class Membership:
         if voting:
             raise MembershipError("bad_input", f"{sorted(voting)} cannot be both voters and learners")
         if not self.learners_next <= self.outgoing:
-            strange = sorted(self.learners_next - self.outgoing)
-            raise MembershipError("bad_input", f"learners_next lists {strange}, which are not outgoing voters")
+            not_outgoing = sorted(self.learners_next - self.outgoing)
+            raise MembershipError("bad_input", f"learners_next lists {not_outgoing}, which are not outgoing voters")
         if self.auto_leave and not self.is_joint:
             raise MembershipError("bad_input", "auto_leave requires a joint configuration")
 
     def after(self, change: MembershipChange) -> tuple[Membership, frozenset[MemberId]]:
         """Return the membership after a change, and the members that need new replication progress."""
         if change.leaves_joint:
-            return self.leave_joint(), NOBODY_ELSE
+            return self.leave_joint(), NO_MEMBERS
         if change.is_joint:
             return self.enter_joint(change.changes, auto_leave=change.auto_leave)
         return self.simple(change.changes)
@@ -145,14 +146,14 @@ class Membership:
         """Apply changes that add or remove at most one voter, so that old and new majorities overlap."""
         if self.is_joint:
             raise MembershipError("in_joint", "the configuration is joint: leave it before another change")
-        editor = _Editor(self)
-        editor.apply(changes)
-        moved = self.voters ^ editor.voters
-        if len(moved) > 1:
+        builder = _MembershipBuilder(self)
+        builder.apply(changes)
+        changed = self.voters ^ builder.voters
+        if len(changed) > 1:
             raise MembershipError(
-                "not_simple", f"a simple change can affect only one voter, not {sorted(moved)}: use a joint change"
+                "not_simple", f"a simple change can affect only one voter, not {sorted(changed)}: use a joint change"
             )
-        return editor.result(NOBODY_ELSE, auto_leave=False)
+        return builder.result(NO_MEMBERS, auto_leave=False)
 
     def enter_joint(self, changes: Iterable[Change], *, auto_leave: bool) -> tuple[Membership, frozenset[MemberId]]:
         """Enter a joint configuration in which the current voters are the outgoing set."""
@@ -160,9 +161,9 @@ class Membership:
             raise MembershipError("already_joint", "the configuration is already joint")
         if not self.voters:
             raise MembershipError("empty_voters", "a configuration without voters cannot become joint")
-        editor = _Editor(self, outgoing=self.voters)
-        editor.apply(changes)
-        return editor.result(self.voters, auto_leave=auto_leave)
+        builder = _MembershipBuilder(self, outgoing=self.voters)
+        builder.apply(changes)
+        return builder.result(self.voters, auto_leave=auto_leave)
 
     def leave_joint(self) -> Membership:
         """Leave the joint configuration: drop the outgoing set and demote `learners_next`."""
@@ -171,13 +172,13 @@ class Membership:
         return Membership(self.voters, learners=self.learners | self.learners_next)
 
 
-class _Editor:
+class _MembershipBuilder:
     """Mutable member sets, used to apply a sequence of changes.
 
     fresh : members that need new replication progress, because they are new or were removed and added again
     """
 
-    def __init__(self, membership: Membership, outgoing: frozenset[MemberId] = NOBODY_ELSE) -> None:
+    def __init__(self, membership: Membership, outgoing: frozenset[MemberId] = NO_MEMBERS) -> None:
         self.voters = set(membership.voters)
         self.outgoing = outgoing
         self.learners = set(membership.learners)
@@ -208,7 +209,7 @@ class _Editor:
         return membership, frozenset(self.fresh)
 
     def _make_voter(self, member: MemberId) -> None:
-        self._meet(member)
+        self._track(member)
         self.learners.discard(member)
         self.learners_next.discard(member)
         self.voters.add(member)
@@ -219,7 +220,7 @@ class _Editor:
         if member in self.known:
             self.voters.discard(member)
         else:
-            self._meet(member)
+            self._track(member)
         # An outgoing voter still counts toward the quorum, so its demotion waits until the joint state ends.
         (self.learners_next if member in self.outgoing else self.learners).add(member)
 
@@ -231,17 +232,21 @@ class _Editor:
             self.known.discard(member)
             self.fresh.discard(member)
 
-    def _meet(self, member: MemberId) -> None:
+    def _track(self, member: MemberId) -> None:
         if member not in self.known:
             self.known.add(member)
             self.fresh.add(member)
 
 
-def _once(what: str, members: Iterable[MemberId]) -> frozenset[MemberId]:
+def _unique_members(field_name: str, members: Iterable[MemberId]) -> frozenset[MemberId]:
     listed = list(members)
-    twice = sorted({member for member in listed if listed.count(member) > 1})
-    if twice:
-        raise MembershipError("bad_input", f"{what} lists {twice} more than once")
+    duplicates = sorted({member for member in listed if listed.count(member) > 1})
+    if duplicates:
+        raise MembershipError("bad_input", f"{field_name} lists {duplicates} more than once")
     if "" in listed:
-        raise MembershipError("bad_input", f"{what} lists an empty member ID")
+        raise MembershipError("bad_input", f"{field_name} lists an empty member ID")
     return frozenset(listed)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

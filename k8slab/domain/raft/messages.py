@@ -32,7 +32,7 @@ VoteKind = Literal["vote", "pre_vote"]
 RESPONSES: Final = frozenset({"append_resp", "heartbeat_resp", "pre_vote_resp", "vote_resp", "read_index_resp"})
 RESPONSE_OF: Final[dict[VoteKind, Kind]] = {"vote": "vote_resp", "pre_vote": "pre_vote_resp"}
 
-NOBODY: Final[MemberId] = ""
+NO_MEMBER: Final[MemberId] = ""
 # Context of a vote request during a leadership transfer. It overrides leader stickiness (thesis §4.2.3).
 TRANSFER: Final = "CampaignTransfer"
 
@@ -71,8 +71,8 @@ class Message(NamedTuple):
     """
 
     kind: Kind
-    source: MemberId = NOBODY
-    target: MemberId = NOBODY
+    source: MemberId = NO_MEMBER
+    target: MemberId = NO_MEMBER
     term: int = 0
     index: int = 0  # type: ignore[assignment]
     log_term: int = 0
@@ -88,7 +88,7 @@ class HardState(NamedTuple):
     """The state that must survive a restart. Losing `commit` is safe, because the leader sends it again."""
 
     term: int = 0
-    vote: MemberId = NOBODY
+    vote: MemberId = NO_MEMBER
     commit: int = 0
 
 

@@ -8,14 +8,15 @@ committed entries.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.raft.config import RaftConfig
 from k8slab.domain.raft.core import Raft
-from k8slab.domain.raft.errors import ForeignMessage, LogConflict, MemberStopped, StoreLies
+from k8slab.domain.raft.errors import ForeignMessage, LogConflict, MemberStopped, StoreCorrupted
 from k8slab.domain.raft.log import Log
 from k8slab.domain.raft.membership import Change, Membership, MembershipChange, Transition
-from k8slab.domain.raft.messages import NOBODY, RESPONSES, Entry, HardState, Message, ReadState, Ready, Snapshot
+from k8slab.domain.raft.messages import NO_MEMBER, RESPONSES, Entry, HardState, Message, ReadState, Ready, Snapshot
 from k8slab.domain.raft.quorum import MemberId
 from k8slab.domain.raft.store import LogStorePort
 from k8slab.errors import InputError
@@ -45,7 +46,7 @@ class TransportPort(Protocol):
         """
 
 
-class LinePort(TransportPort, Protocol):
+class ConnectionPort(TransportPort, Protocol):
     """One member's connection to a network. It stops working when another member joins with the same ID."""
 
     def leave(self) -> None:
@@ -55,7 +56,7 @@ class LinePort(TransportPort, Protocol):
 class NetworkPort(Protocol):
     """Routes messages to members by ID."""
 
-    def join(self, member: MemberId, receive: Callable[[Envelope], None]) -> LinePort:
+    def join(self, member: MemberId, receive: Callable[[Envelope], None]) -> ConnectionPort:
         """Connect a member to the network.
 
         Parameters
@@ -159,13 +160,13 @@ class RaftNode:
         self.working = False
         config = config if config is not None else RaftConfig()
         hard_state, log = store.load(max_applying_bytes=config.max_applying_bytes, payload_bytes=config.payload_bytes)
-        check_stored(member_id, hard_state, log)
+        validate_stored_state(member_id, hard_state, log)
         self._given = hard_state
-        kept = log.snapshot
-        membership = kept.membership if kept is not None else Membership.of(members)
+        snapshot = log.snapshot
+        membership = snapshot.membership if snapshot is not None else Membership.of(members)
         self.raft = Raft(member_id, membership, config=config, log=log, hard_state=hard_state)
-        if kept is not None:
-            machine.restore(kept)
+        if snapshot is not None:
+            machine.restore(snapshot)
 
     # -- inputs --------------------------------------------------------------
 
@@ -173,61 +174,61 @@ class RaftNode:
         """Advance the logical clock by one tick."""
         self._ensure_running()
         self.raft.tick()
-        self._miss_snapshots()
-        self._work()
+        self._expire_snapshots()
+        self._process_all()
 
-    def _miss_snapshots(self) -> None:
+    def _expire_snapshots(self) -> None:
         """Report a snapshot as failed if it is unacknowledged for an election timeout.
 
         The transport does not report losses, and without a report the leader would never resume replication.
         """
         raft = self.raft
-        waiting = {
+        elapsed_ticks = {
             member: self._unanswered.get(member, 0) + 1
             for member, progress in raft.tracker.progress.items()
             if raft.role == "leader" and progress.state == "snapshot"
         }
-        for member, ticks in waiting.items():
+        for member, ticks in elapsed_ticks.items():
             if ticks >= raft.config.election_ticks:
                 raft.report_snapshot(member, failed=True)
-        self._unanswered = waiting if raft.role == "leader" else {}
+        self._unanswered = elapsed_ticks if raft.role == "leader" else {}
 
     def receive(self, envelope: Envelope) -> bool:
         """Process a message. Return False if it is rejected; raise `ForeignMessage` if it is misaddressed."""
         self._ensure_running()
         self._check_sender(envelope)
         try:
-            taken = self.raft.step(envelope.message)
+            accepted = self.raft.step(envelope.message)
         except LogConflict as conflict:
             raise self._stop(str(conflict)) from conflict
-        self._work()
-        return taken
+        self._process_all()
+        return accepted
 
     def propose(self, *data: Any) -> bool:
         """Propose entries. Return False if the proposal is dropped. See `Raft.propose`."""
         self._ensure_running()
-        taken = self.raft.propose(*data)
-        self._work()
-        return taken
+        accepted = self.raft.propose(*data)
+        self._process_all()
+        return accepted
 
     def read(self, context: Any) -> bool:
         """Request a linearizable read, which `machine.read` serves later. See `Raft.read`."""
         self._ensure_running()
-        taken = self.raft.read(context)
-        self._work()
-        return taken
+        accepted = self.raft.read(context)
+        self._process_all()
+        return accepted
 
     def campaign(self) -> None:
         """Start an election now."""
         self._ensure_running()
         self.raft.campaign()
-        self._work()
+        self._process_all()
 
     def heartbeat(self) -> None:
         """Broadcast a heartbeat if this member is the leader."""
         self._ensure_running()
         self.raft.heartbeat()
-        self._work()
+        self._process_all()
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:
         """Propose a membership change. See `Raft.propose_change`."""
@@ -236,9 +237,9 @@ class RaftNode:
     def transfer_leadership(self, target: MemberId) -> bool:
         """Transfer leadership to `target`. Return False if it or the leader is unknown."""
         self._ensure_running()
-        taken = self.raft.transfer_leadership(target)
-        self._work()
-        return taken
+        accepted = self.raft.transfer_leadership(target)
+        self._process_all()
+        return accepted
 
     def compact(self, data: Any, *, keep: int = 0) -> Snapshot:
         """Store `data` as the snapshot at the applied index, compact the log and return the snapshot.
@@ -273,37 +274,37 @@ class RaftNode:
     def _stop(self, reason: str) -> MemberStopped:
         self.stopped = reason
         # A stopped member must not appear to be the leader.
-        self.raft.become_follower(self.raft.term, NOBODY)
+        self.raft.become_follower(self.raft.term, NO_MEMBER)
         return MemberStopped(f"member {self.raft.member_id!r} stopped: {reason}")
 
     def _check_sender(self, envelope: Envelope) -> None:
-        message, me = envelope.message, self.raft.member_id
-        what = f"{message.kind} from {message.source!r}"
+        message, self_id = envelope.message, self.raft.member_id
+        label = f"{message.kind} from {message.source!r}"
         if envelope.cluster != self.cluster:
-            raise ForeignMessage(f"{what} belongs to cluster {envelope.cluster!r}, but {me!r} is in {self.cluster!r}")
-        if message.target != me:
-            raise ForeignMessage(f"{what} is addressed to {message.target!r}, but was delivered to {me!r}")
+            raise ForeignMessage(f"{label} belongs to cluster {envelope.cluster!r}, but {self_id!r} is in {self.cluster!r}")
+        if message.target != self_id:
+            raise ForeignMessage(f"{label} is addressed to {message.target!r}, but was delivered to {self_id!r}")
         known = self.raft.tracker.progress
         # In a transfer request, `source` is the transfer target instead of the sender.
         if message.kind in _MEMBERS_ONLY and message.source not in known:
-            raise ForeignMessage(f"{what}: the sender is not a member (members: {', '.join(known) or 'none'})")
+            raise ForeignMessage(f"{label}: the sender is not a member (members: {', '.join(known) or 'none'})")
 
     # -- outputs -------------------------------------------------------------
 
-    def _work(self) -> None:
+    def _process_all(self) -> None:
         """Process `Ready` batches until none is left."""
         if self.working:
             return  # Reentrant call from the state machine: the outer call processes the remaining work.
         self.working = True
         try:
             while self.raft.has_ready:
-                self._do(self.raft.ready())
+                self._process_ready(self.raft.ready())
         finally:
             self.working = False
 
-    def _do(self, ready: Ready) -> None:
+    def _process_ready(self, ready: Ready) -> None:
         self._send(ready.messages)
-        self._keep(ready)
+        self._persist(ready)
         self._send(ready.replies)
         try:
             if ready.snapshot is not None:
@@ -315,9 +316,9 @@ class RaftNode:
             reason = f"applying a committed entry failed: {type(failure).__name__}: {failure}"
             raise self._stop(reason) from failure
         self.raft.advance(ready)
-        self._answer((*self._reads, *ready.reads))
+        self._serve_reads((*self._reads, *ready.reads))
 
-    def _answer(self, reads: tuple[ReadState, ...]) -> None:
+    def _serve_reads(self, reads: tuple[ReadState, ...]) -> None:
         """Serve the reads whose index is applied locally, and keep the others pending."""
         applied = self.raft.log.applied
         self._reads = [read for read in reads if read.index > applied]
@@ -329,22 +330,22 @@ class RaftNode:
         for message in messages:
             self._transport.send(Envelope(self.cluster, message))
 
-    def _keep(self, ready: Ready) -> None:
+    def _persist(self, ready: Ready) -> None:
         """Persist a batch and verify it by reading it back. Stopping is safer than acknowledging lost state."""
         if ready.hard_state is None and ready.snapshot is None and not ready.entries:
             return
         try:
             self._store.save(ready)
-            held = self._store.tail()
+            actual = self._store.tail()
         except Exception as failure:
             raise self._stop(f"its store failed: {type(failure).__name__}: {failure}") from failure
         log = self.raft.log
         # Compare with the last saved state, not the core's: a snapshot may give the core a commit index that the store
         # has lost.
         self._given = ready.hard_state if ready.hard_state is not None else self._given
-        wanted = (self._given, log.last_index, log.last_term)
-        if held != wanted:
-            raise self._stop(f"its store is inconsistent: expected {_end(*wanted)}; found {_end(*held)}")
+        expected = (self._given, log.last_index, log.last_term)
+        if actual != expected:
+            raise self._stop(f"its store is inconsistent: expected {_format_tail(*expected)}; found {_format_tail(*actual)}")
 
     def _apply(self, entry: Entry) -> None:
         if isinstance(entry.data, MembershipChange):
@@ -353,23 +354,27 @@ class RaftNode:
             self._machine.apply(entry)
 
 
-def check_stored(member_id: MemberId, state: HardState, log: Log) -> None:
-    """Raise `StoreLies` if the stored state could not have been written by a correct member."""
+def validate_stored_state(member_id: MemberId, state: HardState, log: Log) -> None:
+    """Raise `StoreCorrupted` if the stored state could not have been written by a correct member."""
     terms = [log.base_term, *(entry.term for entry in log.entries)]
     indices = [entry.index for entry in log.entries]
-    wrong = ""
+    problem = ""
     if indices != list(range(log.base_index + 1, log.base_index + 1 + len(indices))):
-        wrong = f"missing or unordered entries after index {log.base_index}"
+        problem = f"missing or unordered entries after index {log.base_index}"
     elif terms != sorted(terms):
-        wrong = "entries with decreasing terms"
+        problem = "entries with decreasing terms"
     elif terms[-1] > state.term:
-        wrong = f"an entry of term {terms[-1]}, but the current term is {state.term}"
+        problem = f"an entry of term {terms[-1]}, but the current term is {state.term}"
     elif state.commit > log.last_index:
-        wrong = f"commit index {state.commit}, but the last index is {log.last_index}: entries were lost"
-    if wrong:
-        raise StoreLies(f"member {member_id!r} cannot start: its store has {wrong}")
+        problem = f"commit index {state.commit}, but the last index is {log.last_index}: entries were lost"
+    if problem:
+        raise StoreCorrupted(f"member {member_id!r} cannot start: its store has {problem}")
 
 
-def _end(state: HardState, index: int, term: int) -> str:
+def _format_tail(state: HardState, index: int, term: int) -> str:
     vote = f"a vote for {state.vote!r}" if state.vote else "no vote"
     return f"term {state.term} with {vote}, commit {state.commit}, entries up to {index} of term {term}"
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

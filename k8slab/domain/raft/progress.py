@@ -124,7 +124,7 @@ class Progress:
         self.next = index + 1
         self.sent_commit = index
 
-    def sent(self, entries: int, size_bytes: int) -> None:
+    def record_append(self, entries: int, size_bytes: int) -> None:
         """Record a sent append. In the replicate state, advance `next` optimistically."""
         if self.state == "replicate":
             if entries:
@@ -136,7 +136,7 @@ class Progress:
         else:
             raise InputError("cannot send an append to a follower that is waiting for a snapshot")
 
-    def sent_commit_index(self, commit: int) -> None:
+    def record_commit(self, commit: int) -> None:
         self.sent_commit = commit
 
     def can_learn_commit(self, commit: int) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from k8slab.domain.raft.log import payload_sizes
+from k8slab.domain.raft.log import total_payload_size
 from k8slab.domain.raft.messages import Entry, Message
 from k8slab.domain.raft.progress import NO_LIMIT, Progress
 from k8slab.domain.raft.quorum import MemberId
@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from k8slab.domain.raft.core import Raft
 
 
-def append_own(raft: Raft, entries: tuple[Entry, ...]) -> bool:
+def append_entries(raft: Raft, entries: tuple[Entry, ...]) -> bool:
     """Append new entries to the leader's log. Return False if they exceed `max_uncommitted_bytes`."""
-    if not _reserve(raft, entries):
+    if not _reserve_uncommitted(raft, entries):
         return False
     first, term = raft.log.last_index + 1, raft.term
     last = raft.log.append([Entry(index, term, entry.data) for index, entry in enumerate(entries, first)])
@@ -24,20 +24,20 @@ def append_own(raft: Raft, entries: tuple[Entry, ...]) -> bool:
     return True
 
 
-def _reserve(raft: Raft, entries: tuple[Entry, ...]) -> bool:
+def _reserve_uncommitted(raft: Raft, entries: tuple[Entry, ...]) -> bool:
     """Add entries to the uncommitted size. The first proposal and empty (no-op) entries always fit."""
     config = raft.config
-    size = payload_sizes(entries, config.payload_bytes)
+    size = total_payload_size(entries, config.payload_bytes)
     if raft.uncommitted_bytes and size and raft.uncommitted_bytes + size > config.max_uncommitted_bytes:
         return False
     raft.uncommitted_bytes += size
     return True
 
 
-def release(raft: Raft, entries: tuple[Entry, ...]) -> None:
+def release_uncommitted(raft: Raft, entries: tuple[Entry, ...]) -> None:
     """Subtract applied entries from the uncommitted size."""
     # Entries from earlier leaders were never counted, so clamp at zero.
-    raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_sizes(entries, raft.config.payload_bytes))
+    raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - total_payload_size(entries, raft.config.payload_bytes))
 
 
 def maybe_commit(raft: Raft) -> bool:
@@ -52,27 +52,27 @@ def broadcast_append(raft: Raft) -> None:
             send_append(raft, member)
 
 
-def send_append(raft: Raft, target: MemberId, *, even_empty: bool = True) -> bool:
+def send_append(raft: Raft, target: MemberId, *, send_if_empty: bool = True) -> bool:
     """Send the next entries. Return False if the target is paused, or is up to date and not `send_if_empty`."""
     progress = raft.tracker.progress[target]
     if progress.paused:
         return False
     log = raft.log
-    before = progress.next - 1
+    prev_index = progress.next - 1
     # Fast path: callers usually try once more after everything has been sent.
-    if not even_empty and before == log.last_index:
+    if not send_if_empty and prev_index == log.last_index:
         return False
-    log_term = log.term(before)
+    log_term = log.term(prev_index)
     if log_term is None:
         return _send_snapshot(raft, target, progress)
     entries = _next_entries(raft, progress)
-    if not entries and not even_empty:
+    if not entries and not send_if_empty:
         return False
-    raft.messages.append(Message("append", raft.member_id, target, raft.term, before, log_term, entries, log.committed))
+    raft.messages.append(Message("append", raft.member_id, target, raft.term, prev_index, log_term, entries, log.committed))
     # Skip computing sizes unless there is a limit.
     limited = raft.config.max_inflight_bytes < NO_LIMIT
-    progress.sent(len(entries), payload_sizes(entries, raft.config.payload_bytes) if limited else 0)
-    progress.sent_commit_index(log.committed)
+    progress.record_append(len(entries), total_payload_size(entries, raft.config.payload_bytes) if limited else 0)
+    progress.record_commit(log.committed)
     return True
 
 
@@ -107,4 +107,4 @@ def send_heartbeat(raft: Raft, target: MemberId, context: Any = None) -> None:
     progress = raft.tracker.progress[target]
     commit = min(progress.match, raft.log.committed)
     raft.messages.append(Message("heartbeat", raft.member_id, target, raft.term, commit=commit, context=context))
-    progress.sent_commit_index(commit)
+    progress.record_commit(commit)

@@ -127,9 +127,9 @@ class MemoryLogStore:
             raise InputError(
                 f"cannot compact to {index}: entries {self.base_index + 1} to {self.last_index} are stored"
             )
-        kept = index - self.base_index
-        self.base_term = self.entries[kept - 1].term
-        del self.entries[:kept]
+        discarded = index - self.base_index
+        self.base_term = self.entries[discarded - 1].term
+        del self.entries[:discarded]
         self.base_index = index
 
     def tail(self) -> tuple[HardState, int, int]:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.raft.config import RaftConfig
 from k8slab.domain.raft.membership import Membership
 from k8slab.domain.raft.progress import Inflights, Progress
@@ -17,7 +19,7 @@ from k8slab.domain.raft.quorum import (
 )
 
 
-class Tracker:
+class ProgressTracker:
     """The membership, the progress of each member and the votes of the current election.
 
     `progress` is ordered by member ID, which keeps runs deterministic.
@@ -29,12 +31,12 @@ class Tracker:
         self.progress: dict[MemberId, Progress] = {}
         self.votes: dict[MemberId, bool] = {}
 
-    def change(self, membership: Membership, fresh: Collection[MemberId], last_index: int) -> None:
+    def set_membership(self, membership: Membership, added: Collection[MemberId], last_index: int) -> None:
         """Switch to a new membership. Members in `added` get new progress that starts at `last_index`."""
         known = self.progress
         self.membership = membership
         self.progress = {
-            member: known[member] if member in known and member not in fresh else self._fresh(last_index)
+            member: known[member] if member in known and member not in added else self._new_progress(last_index)
             for member in sorted(membership.members)
         }
         for member, progress in self.progress.items():
@@ -52,12 +54,12 @@ class Tracker:
 
     def committed(self) -> int:
         """Return the highest index stored on a majority, of both voter sets if joint."""
-        index = self._majority_has(self.membership.voters)
+        index = self._quorum_index(self.membership.voters)
         if self.membership.outgoing:
-            index = min(index, self._majority_has(self.membership.outgoing))
+            index = min(index, self._quorum_index(self.membership.outgoing))
         return index
 
-    def _majority_has(self, voters: Collection[MemberId]) -> int:
+    def _quorum_index(self, voters: Collection[MemberId]) -> int:
         progress = self.progress
         matches = sorted([progress[voter].match for voter in voters])
         return matches[len(matches) - majority(len(matches))] if matches else 0
@@ -71,13 +73,13 @@ class Tracker:
         }
         return self._result(active) == "won"
 
-    def forget_activity(self, self_id: MemberId) -> None:
+    def reset_activity(self, self_id: MemberId) -> None:
         """Mark all peers as inactive for the next CheckQuorum period."""
         for member, progress in self.progress.items():
             if member != self_id:
                 progress.recent_active = False
 
-    def confirmed(self, acks: Mapping[MemberId, int]) -> int:
+    def confirmed_read(self, acks: Mapping[MemberId, int]) -> int:
         """Return the number of the latest read that a majority has acknowledged."""
         return joint_committed_index(self.membership.voters, self.membership.outgoing, acks)
 
@@ -96,9 +98,13 @@ class Tracker:
             return vote_result(self.membership.voters, votes)
         return joint_vote_result(self.membership.voters, self.membership.outgoing, votes)
 
-    def _fresh(self, last_index: int) -> Progress:
+    def _new_progress(self, last_index: int) -> Progress:
         # Start as active. Otherwise a leader that has just added this member could fail its quorum check.
         return Progress(next_index=max(last_index, 1), inflights=self._inflights(), recent_active=True)
 
     def _inflights(self) -> Inflights:
         return Inflights(self._config.max_inflight_messages, self._config.max_inflight_bytes)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

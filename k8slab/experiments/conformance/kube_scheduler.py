@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import UNVALIDATED
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.conformance.runner import Case, Difference, Outcome, raised, records
+from k8slab.experiments.conformance.runner import Case, Difference, Outcome, exception_difference, records
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.domain.columns import NodeColumns
     from k8slab.policies import Evaluation, Policy
     from k8slab.policies.preemption import NoCandidate
-    from k8slab.policies.snapshot import Snapshot
+    from k8slab.policies.snapshot import SchedulingSnapshot
 
 # Scenario key -> the kind of the objects that it lists.
 _KINDS: Final = {
@@ -85,12 +85,12 @@ class KubeScheduler:
         expected, error = case.given["expect"], ""
         computed: Json = {}
         try:
-            computed = actual(case.given)
+            computed = run_scenario(case.given)
             differences = tuple(_differences(expected, computed))
         except KeyboardInterrupt:
             raise
         except Exception as caught:
-            differences = (raised(caught),)
+            differences = (exception_difference(caught),)
             error = differences[0].got
         compared, equal = _agreement(expected, computed)
         return Outcome(not differences, computed, differences, compared, equal, error)
@@ -99,18 +99,18 @@ class KubeScheduler:
 # -- Computing the result ------------------------------------------------------
 
 
-def actual(scenario: Mapping[str, Any]) -> Json:
+def run_scenario(scenario: Mapping[str, Any]) -> Json:
     """Run a scenario and return the result in the format of its `expect`."""
     token = UNVALIDATED.set("unvalidated" in (scenario.get("tags") or ()))
     try:
         # Recorded cases contain finished pods and pods on missing nodes on purpose.
         with warnings.catch_warnings(action="ignore", category=InputWarning):
-            return _actual(scenario)
+            return _run_scenario(scenario)
     finally:
         UNVALIDATED.reset(token)
 
 
-def _actual(scenario: Mapping[str, Any]) -> Json:
+def _run_scenario(scenario: Mapping[str, Any]) -> Json:
     from k8slab.datasets import Cluster
     from k8slab.policies.profile import policy_from_configuration
 
@@ -140,20 +140,20 @@ def _workload(pods: list[Json]) -> Workload:
 
 
 def _one_pod(cluster: Cluster, workload: Workload, policy: Policy, scenario: Mapping[str, Any]) -> Json:
-    from k8slab.experiments.scheduling.placement import columns
+    from k8slab.experiments.scheduling.placement import build_columns
     from k8slab.policies.plugins import SchedulingGates
 
-    nodes, pods = columns(cluster, workload)
+    nodes, pods = build_columns(cluster, workload)
     snapshot = policy.snapshot(nodes, pods)
     evaluation = policy.judge(snapshot, 0)
     if evaluation.gate:
         return {"preEnqueue": {"gated": True, "plugin": SchedulingGates.name, "reasons": [evaluation.gate]}}
-    told: Json = {"preEnqueue": {"gated": False}} if scenario["category"] == "gates" else {}
-    told |= {"nodeOrder": _order(nodes), "preFilter": _prefilter(evaluation), "filter": _verdicts(evaluation, nodes)}
-    told |= _scores(evaluation, nodes) if evaluation.feasible.any() else {"message": evaluation.message()}
+    result: Json = {"preEnqueue": {"gated": False}} if scenario["category"] == "gates" else {}
+    result |= {"nodeOrder": _order(nodes), "preFilter": _prefilter(evaluation), "filter": _verdicts(evaluation, nodes)}
+    result |= _scores(evaluation, nodes) if evaluation.feasible.any() else {"message": evaluation.message()}
     if scenario["category"] == "preemption" or "preempt" in (scenario.get("tags") or []):
-        told["preemption"] = _preemption(policy, snapshot, evaluation)
-    return told
+        result["preemption"] = _preemption(policy, snapshot, evaluation)
+    return result
 
 
 def _order(nodes: NodeColumns) -> list[str]:
@@ -165,12 +165,12 @@ def _order(nodes: NodeColumns) -> list[str]:
 def _prefilter(evaluation: Evaluation) -> Json:
     from k8slab.policies.profile import VOLUME_FILTERS
 
-    found = evaluation.prefilter
-    if found is not None and found.reason:
-        return {"code": _CODES[2], "plugin": found.plugin, "reasons": [found.reason]}
-    idle = {name for index, name in enumerate(evaluation.filters) if index not in evaluation.active}
-    narrowed = {} if found is None else {"nodeNames": sorted(found.names)}
-    return {"code": "Success", **narrowed, "skipped": sorted({*idle, *VOLUME_FILTERS})}
+    prefilter = evaluation.prefilter
+    if prefilter is not None and prefilter.reason:
+        return {"code": _CODES[2], "plugin": prefilter.plugin, "reasons": [prefilter.reason]}
+    inactive = {name for index, name in enumerate(evaluation.filters) if index not in evaluation.active}
+    narrowed = {} if prefilter is None else {"nodeNames": sorted(prefilter.names)}
+    return {"code": "Success", **narrowed, "skipped": sorted({*inactive, *VOLUME_FILTERS})}
 
 
 def _verdicts(evaluation: Evaluation, nodes: NodeColumns) -> Json:
@@ -181,71 +181,71 @@ def _verdicts(evaluation: Evaluation, nodes: NodeColumns) -> Json:
 def _verdict(evaluation: Evaluation, row: int) -> Json:
     if evaluation.feasible[row]:
         return {"feasible": True}
-    refused = {"feasible": False, "code": _CODES[int(evaluation.code[row])]}
-    before = evaluation.prefilter
-    if before is not None and (before.reason or before.outside[row]):
-        return {**refused, "stage": "PreFilter", "plugin": before.plugin, "reasons": [before.told]}
+    rejected = {"feasible": False, "code": _CODES[int(evaluation.code[row])]}
+    prefilter = evaluation.prefilter
+    if prefilter is not None and (prefilter.reason or prefilter.outside[row]):
+        return {**rejected, "stage": "PreFilter", "plugin": prefilter.plugin, "reasons": [prefilter.message]}
     first = int(evaluation.refused_by[row])
     reasons = [refusal.reason for index, refusal in evaluation.refusals if index == first and refusal.nodes[row]]
-    return {**refused, "stage": "Filter", "plugin": evaluation.filters[first], "reasons": reasons}
+    return {**rejected, "stage": "Filter", "plugin": evaluation.filters[first], "reasons": reasons}
 
 
 def _scores(evaluation: Evaluation, nodes: NodeColumns) -> Json:
     from k8slab.policies.profile import VOLUME_SCORES
 
     # The volume plugins are in the profile, but are skipped for pods without volumes.
-    weights = {name: _whole(weight) for name, weight in zip(evaluation.scores, evaluation.weights, strict=True)}
-    part = [index for index, took in enumerate(evaluation.took_part) if took]
-    skipped = set(weights) - {evaluation.scores[index] for index in part}
+    weights = {name: _int_if_integral(weight) for name, weight in zip(evaluation.scores, evaluation.weights, strict=True)}
+    active_plugins = [index for index, active in enumerate(evaluation.took_part) if active]
+    skipped = set(weights) - {evaluation.scores[index] for index in active_plugins}
     rows = [row for row in range(len(nodes)) if evaluation.feasible[row]]
-    most = max(evaluation.total[row] for row in rows)
+    best_total = max(evaluation.total[row] for row in rows)
     return {
         "weights": {**weights, **VOLUME_SCORES},
         "skippedScore": sorted({*skipped, *VOLUME_SCORES}),
-        "scores": {nodes.names[row]: _node_scores(evaluation, row, part) for row in rows},
-        "best": sorted(nodes.names[row] for row in rows if evaluation.total[row] == most),
+        "scores": {nodes.names[row]: _node_scores(evaluation, row, active_plugins) for row in rows},
+        "best": sorted(nodes.names[row] for row in rows if evaluation.total[row] == best_total),
     }
 
 
-def _node_scores(evaluation: Evaluation, row: int, part: list[int]) -> Json:
+def _node_scores(evaluation: Evaluation, row: int, active_plugins: list[int]) -> Json:
     plugins = {}
-    for index in part:
+    for index in active_plugins:
         raw, normalized = evaluation.raw[index, row], evaluation.normalized[index, row]
         weighted = evaluation.weights[index] * normalized
         numbers = {"raw": raw, "normalized": normalized, "weighted": weighted}
-        plugins[evaluation.scores[index]] = {name: _whole(number) for name, number in numbers.items()}
-    return {"plugins": plugins, "total": _whole(evaluation.total[row])}
+        plugins[evaluation.scores[index]] = {name: _int_if_integral(number) for name, number in numbers.items()}
+    return {"plugins": plugins, "total": _int_if_integral(evaluation.total[row])}
 
 
-def _whole(number: Any) -> int | float:
+def _int_if_integral(number: Any) -> int | float:
     """Return an int, as recorded. A fractional value stays a float, so that it fails the comparison."""
     return int(number) if float(number).is_integer() else float(number)
 
 
-def _preemption(policy: Policy, snapshot: Snapshot, evaluation: Evaluation) -> Json:
+def _preemption(policy: Policy, snapshot: SchedulingSnapshot, evaluation: Evaluation) -> Json:
     if evaluation.feasible.any():
         return {"ran": False}
-    found, names = policy.preempt(snapshot, 0, evaluation), snapshot.nodes.names
+    preemption, names = policy.preempt(snapshot, 0, evaluation), snapshot.nodes.names
     candidates = {
         names[row]: {"victims": [victim.name for victim in candidate.victims], "numPDBViolations": candidate.violations}
-        for row, candidate in (found.candidates or {}).items()
+        for row, candidate in (preemption.candidates or {}).items()
     }
     # The scheduler may choose any tied node; the recording uses the first by name.
-    ties = sorted(names[row] for row in found.ties)
-    told = {
+    ties = sorted(names[row] for row in preemption.ties)
+    result = {
         "ran": True,
-        "code": found.code,
+        "code": preemption.code,
         "nominatedNode": ties[0] if ties else "",
         "nominatedTies": ties,
         "victims": candidates[ties[0]]["victims"] if ties else [],
         "candidates": candidates,
     }
-    if found.message:
+    if preemption.message:
         # The PostFilter of DynamicResources runs first, and reports this when there are no claims.
-        told["message"] = f"no new claims to deallocate, {found.message}"
-    if found.refused:
-        told["nonCandidates"] = {names[row]: _no_candidate(outcome) for row, outcome in found.refused.items()}
-    return told
+        result["message"] = f"no new claims to deallocate, {preemption.message}"
+    if preemption.refused:
+        result["nonCandidates"] = {names[row]: _no_candidate(outcome) for row, outcome in preemption.refused.items()}
+    return result
 
 
 def _no_candidate(outcome: NoCandidate) -> Json:
@@ -271,8 +271,8 @@ def _steps(cluster: Cluster, workload: Workload, policy: Policy) -> Json:
             {
                 "pod": name,
                 "feasible": len(totals),
-                "bestTotal": _whole(totals.max()),
-                "sumTotals": _whole(totals.sum()),
+                "bestTotal": _int_if_integral(totals.max()),
+                "sumTotals": _int_if_integral(totals.sum()),
                 "best": best,
                 "chosen": best[0],
             }
@@ -282,11 +282,11 @@ def _steps(cluster: Cluster, workload: Workload, policy: Policy) -> Json:
 
 
 def _best(evaluation: Evaluation, nodes: NodeColumns) -> list[str]:
-    most = evaluation.total[evaluation.feasible].max()
+    best_total = evaluation.total[evaluation.feasible].max()
     return [
         name
         for row, name in enumerate(nodes.names)
-        if evaluation.feasible[row] and evaluation.total[row] == most
+        if evaluation.feasible[row] and evaluation.total[row] == best_total
     ]
 
 
@@ -299,7 +299,7 @@ def _differences(expected: Any, got: Any, path: tuple[str, ...] = ()) -> Iterato
         return
     if path == ("steps",) and isinstance(expected, list) and isinstance(got, list) and len(expected) == len(got):
         expected, got = ({str(number): step for number, step in enumerate(steps)} for steps in (expected, got))
-    if _is_a_verdict(path) or not (isinstance(expected, dict) and isinstance(got, dict)):
+    if _is_filter_verdict(path) or not (isinstance(expected, dict) and isinstance(got, dict)):
         if not _same(expected, got):
             yield _difference(path, expected, got)
         return
@@ -311,7 +311,7 @@ class _Missing:
     """Sentinel for a value that one side lacks."""
 
 
-def _is_a_verdict(path: tuple[str, ...]) -> bool:
+def _is_filter_verdict(path: tuple[str, ...]) -> bool:
     """Return whether the path is a node's filter verdict, which is compared as one value."""
     return len(path) == 2 and path[0] == "filter"
 

@@ -34,7 +34,7 @@ _SUITES: Final = {
     "raft": "k8slab.experiments.conformance.raft.suite:RaftSuite",
 }
 _SUFFIXES: Final = (".jsonl.gz", ".jsonl", ".json.gz", ".json")
-_LONGEST: Final = 200  # maximum characters of a value in a message
+_MAX_VALUE_LENGTH: Final = 200  # maximum characters of a value in a message
 
 
 @dataclass(frozen=True)
@@ -169,19 +169,19 @@ class Conformance:
 
     def categories(self) -> dict[str, tuple[int, int]]:
         """Return category -> (passed, total), in order of first appearance."""
-        every = Counter(result.category for result in self.results)
+        totals = Counter(result.category for result in self.results)
         passed = Counter(result.category for result in self.results if result.passed)
-        return {category: (passed[category], count) for category, count in every.items()}
+        return {category: (passed[category], count) for category, count in totals.items()}
 
     def lines(self) -> list[str]:
         """Return the lines that the command prints: one per category, and the total."""
-        told = [f"{category}: {passed}/{count}" for category, (passed, count) in self.categories().items()]
-        return [*told, f"{self.passed} passed, {self.failed} failed"]
+        rows = [f"{category}: {passed}/{count}" for category, (passed, count) in self.categories().items()]
+        return [*rows, f"{self.passed} passed, {self.failed} failed"]
 
-    def differences(self, most: int | None = None) -> list[tuple[str, Difference]]:
+    def differences(self, limit: int | None = None) -> list[tuple[str, Difference]]:
         """Return (case ID, difference) pairs in order: the first `limit`, or all by default."""
         found = [(result.id, difference) for result in self.results for difference in result.differences]
-        return found[:most]
+        return found[:limit]
 
     @cached_property
     def frame(self) -> pd.DataFrame:
@@ -216,8 +216,8 @@ class Conformance:
 
     def content_hash(self) -> str:
         """Return the hexadecimal SHA-256 of every case's verdict and differences."""
-        told = [[r.category, r.id, r.passed, [str(difference) for difference in r.differences]] for r in self.results]
-        return hashlib.sha256(json.dumps(told).encode()).hexdigest()
+        rows = [[r.category, r.id, r.passed, [str(difference) for difference in r.differences]] for r in self.results]
+        return hashlib.sha256(json.dumps(rows).encode()).hexdigest()
 
     def to_html(self, path: str | Path) -> Path:
         """Write the report as one HTML file and return its path. Raises OutputError on failure."""
@@ -288,43 +288,43 @@ def conform(
     Interrupted
         On Ctrl-C. Its `partial` attribute holds the results so far.
     """
-    chosen = suite(which) if isinstance(which, str) else which
+    selected = suite(which) if isinstance(which, str) else which
     files = case_files(paths)
-    count, repeated = _census(chosen.cases(files))
-    tally = _Tally(chosen, files)
-    with progress_bar(chosen.name, count, show=progress and count > 0) as bar:
+    count, repeated = _find_duplicates(selected.cases(files))
+    tally = _Tally(selected, files)
+    with progress_bar(selected.name, count, show=progress and count > 0) as bar:
         try:
-            for number, case in enumerate(chosen.cases(files)):
+            for number, case in enumerate(selected.cases(files)):
                 if number in repeated:
                     continue
-                outcome = _judged(chosen, case)
+                outcome = _run_case(selected, case)
                 tally.add(case, outcome)
                 if on_case is not None:
                     on_case(case, outcome)
                 bar.advance()
         except KeyboardInterrupt as stop:
             done = tally.result()
-            raise Interrupted(f"interrupted after {len(done.results)} of {count} {chosen.noun}s", done) from stop
+            raise Interrupted(f"interrupted after {len(done.results)} of {count} {selected.noun}s", done) from stop
     return tally.result()
 
 
-def _judged(chosen: Suite, case: Case) -> Outcome:
+def _run_case(selected: Suite, case: Case) -> Outcome:
     try:
-        return chosen.judge(case)
+        return selected.judge(case)
     except KeyboardInterrupt:  # k8slab's own Interrupted is an Exception, too
         raise
     except Exception as error:
-        return Outcome(False, {}, (raised(error),), error=raised(error).got)
+        return Outcome(False, {}, (exception_difference(error),), error=exception_difference(error).got)
 
 
-def raised(error: Exception) -> Difference:
+def exception_difference(error: Exception) -> Difference:
     """Convert an exception to a difference that names the line that raised it."""
     last = traceback.extract_tb(error.__traceback__)[-1:]
     at = "".join(f" ({Path(frame.filename).name}:{frame.lineno})" for frame in last)
     return Difference("raises", "nothing", f"{type(error).__name__}: {error}{at}")
 
 
-def _census(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
+def _find_duplicates(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
     """Return the number of distinct cases, and the indices of the duplicates."""
     seen: set[tuple[str, str, bytes]] = set()
     repeated = set()
@@ -340,8 +340,8 @@ def _census(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
 class _Tally:
     """Accumulates case results."""
 
-    def __init__(self, chosen: Suite, files: Iterable[Path]) -> None:
-        self._suite = chosen
+    def __init__(self, selected: Suite, files: Iterable[Path]) -> None:
+        self._suite = selected
         self._files = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
         self._results: list[CaseResult] = []
         self._compared: Counter[tuple[str, str]] = Counter()
@@ -364,12 +364,12 @@ def case_files(paths: Iterable[str | Path]) -> list[Path]:
     """Return the given files and the case files in the given folders, without duplicates. Raises InputError."""
     found: dict[Path, Path] = {}
     for path in map(Path, paths):
-        inside = [path]
+        files = [path]
         if path.is_dir():
-            inside = sorted(file for file in path.iterdir() if file.name.endswith(_SUFFIXES))
+            files = sorted(file for file in path.iterdir() if file.name.endswith(_SUFFIXES))
         elif not path.name.endswith(_SUFFIXES):
             raise InputError(f"{str(path)!r} is not a case file; expected a name ending in {', '.join(_SUFFIXES)}")
-        for file in inside:
+        for file in files:
             found.setdefault(file.resolve(), file)
     return list(found.values())
 
@@ -407,4 +407,4 @@ def _object(line: str, where: str) -> Mapping[str, Any]:
 
 
 def _clipped(text: str) -> str:
-    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}... ({len(text):,} characters)"
+    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]}... ({len(text):,} characters)"

@@ -38,7 +38,7 @@ class GoRandom:
     """
 
     def __init__(self, seed: int) -> None:
-        self._cells: list[int] = _filled(check_seed(seed), (40, 20)).__xor__(_table()).tolist()
+        self._cells: list[int] = _seed_cells(check_seed(seed), (40, 20)).__xor__(_table()).tolist()
         self._tap, self._feed = 0, START
 
     def uint64(self) -> int:
@@ -57,9 +57,9 @@ class GoRandom:
         """Return an integer from 0 to n - 1, for n < 2^31, by rejection sampling. Even n = 1 consumes a draw."""
         if n & (n - 1) == 0:
             return (self.int63() >> 32) & (n - 1)
-        most = 2**31 - 1 - 2**31 % n
+        limit = 2**31 - 1 - 2**31 % n
         drawn = self.int63() >> 32
-        while drawn > most:
+        while drawn > limit:
             drawn = self.int63() >> 32
         return drawn % n
 
@@ -90,8 +90,8 @@ class GoRandom:
     def _bounded(self, n: int) -> int:
         product = ((self.int63() >> 31) & _LOW) * n
         if product & _LOW < n:
-            least = (2**32 - n) % n
-            while product & _LOW < least:
+            threshold = (2**32 - n) % n
+            while product & _LOW < threshold:
                 product = ((self.int63() >> 31) & _LOW) * n
         return product >> 32
 
@@ -104,7 +104,7 @@ def _lehmer(seed: int) -> Iterator[int]:
         yield x
 
 
-def _filled(seed: int, shifts: tuple[int, int]) -> Words:
+def _seed_cells(seed: int, shifts: tuple[int, int]) -> Words:
     """Return uint64[607]. Each cell XORs three Lehmer values, shifted left by `shifts[0]`, `shifts[1]` and 0."""
     values = _lehmer(seed)
     for _ in range(20):
@@ -124,7 +124,7 @@ def _table() -> Words:
     modulo t^607 - t^334 - 1.
     """
     by_age = (START - 1 - np.arange(CELLS)) % CELLS
-    values = np.concatenate([_filled(1, (20, 10))[by_age], np.zeros(CELLS - 1, dtype=np.uint64)])
+    values = np.concatenate([_seed_cells(1, (20, 10))[by_age], np.zeros(CELLS - 1, dtype=np.uint64)])
     for n in range(CELLS, len(values)):
         values[n] = values[n - CELLS] + values[n - LAG]
     coefficients = _power(_WARM_UP)
@@ -141,11 +141,11 @@ def _power(exponent: int) -> Words:
     power[0] = 1
     for bit in f"{exponent:b}":
         square = np.convolve(power, power)
-        power = _reduced(np.concatenate([np.zeros(1, dtype=np.uint64), square]) if bit == "1" else square)
+        power = _reduce(np.concatenate([np.zeros(1, dtype=np.uint64), square]) if bit == "1" else square)
     return power
 
 
-def _reduced(polynomial: Words) -> Words:
+def _reduce(polynomial: Words) -> Words:
     """Reduce modulo t^607 - t^334 - 1, using t^d = t^(d-273) + t^(d-607).
 
     Blocks of 273 coefficients ensure that no block is added to itself.

@@ -85,28 +85,28 @@ def reproduce_fgd(
     Interrupted
         After Ctrl-C. Repeat the call to resume.
     """
-    read = {name: read_trace(folder, name) for name in _traces(folder, traces)}
-    keys = [Key(trace, policy, seed) for trace in read for seed in _seeds(seeds) for policy in _policies(policies)]
+    loaded = {name: read_trace(folder, name) for name in _traces(folder, traces)}
+    keys = [Key(trace, policy, seed) for trace in loaded for seed in _seeds(seeds) for policy in _policies(policies)]
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: expected at least 1, or None for one per core")
     WORKERS.check(workers, "workers")
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
-    result = Reproduction.reading(published, {name: trace.source for name, trace in read.items()})
+    result = Reproduction.reading(published, {name: trace.source for name, trace in loaded.items()})
     locked = nullcontext(out) if isinstance(out, OutputFolder) else OutputFolder(out)
     with locked as output, progress_bar("reproducing", len(keys), show=progress) as bar:
-        journal = Journal(output.folder, read)
+        journal = Journal(output.folder, loaded)
         missing = [key for key in keys if key not in journal.finished]
-        bar.reach(len(keys) - len(missing))
+        bar.set_completed(len(keys) - len(missing))
         try:
-            _run_all(missing, read, journal, workers, bar)
+            _run_all(missing, loaded, journal, workers, bar)
         except KeyboardInterrupt:
             done = sum(key in journal.finished for key in keys)
             raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; run it again to resume") from None
         return result.of([journal.finished[key] for key in keys])
 
 
-def _run_all(keys: list[Key], read: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar) -> None:
+def _run_all(keys: list[Key], loaded: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar) -> None:
     """Execute the runs in groups by trace and seed, because each group shares one arrival order."""
     groups: dict[tuple[str, int], list[Key]] = {}
     for key in keys:
@@ -120,7 +120,7 @@ def _run_all(keys: list[Key], read: dict[str, Trace], journal: Journal, workers:
         shown = finished
 
     def run_group(group: list[Key], checkpoint: Checkpoint) -> None:
-        trace = read[group[0].trace]
+        trace = loaded[group[0].trace]
         arrivals = trace.arrivals(group[0].seed)
         for key in group:
             checkpoint()
@@ -146,7 +146,7 @@ class Journal:
         self._inputs = {name: f"{__version__} {trace.digest}" for name, trace in read.items()}
         self._lock = threading.Lock()
         self.finished: dict[Key, Finished] = {}
-        self._log = AppendLog(self._path, "".join(self._kept()))
+        self._log = AppendLog(self._path, "".join(self._load_valid_lines()))
 
     def append(self, key: Key, finished: Finished) -> None:
         """Record a finished run."""
@@ -155,20 +155,20 @@ class Journal:
             self._log.append(f"{line}\n")
             self.finished[key] = finished
 
-    def _kept(self) -> list[str]:
+    def _load_valid_lines(self) -> list[str]:
         """Load and return the complete lines that match the current inputs or belong to other traces."""
         lines = self._path.read_text("utf-8", "replace").splitlines(keepends=True) if self._path.is_file() else []
         kept = []
         for line in lines:
             try:
-                found = parse_json(line, self._path.name)
-                key = Key(found["row"]["trace"], found["row"]["policy"], found["row"]["seed"])
-                inputs = found.pop("inputs")
+                record = parse_json(line, self._path.name)
+                key = Key(record["row"]["trace"], record["row"]["policy"], record["row"]["seed"])
+                inputs = record.pop("inputs")
             except (ValueError, KeyError, TypeError):
                 continue
             if line.endswith("\n") and self._inputs.get(key.trace, inputs) == inputs:
                 kept.append(line)
-                self.finished[key] = found
+                self.finished[key] = record
         return kept
 
 
@@ -176,23 +176,23 @@ class Journal:
 
 
 def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
-    asked = list(dict.fromkeys(names or ())) or list(TRACES if folder else TRACES[:1])
-    if folder is None and asked != ["default"]:
-        other = next(name for name in asked if name != "default")
+    requested = list(dict.fromkeys(names or ())) or list(TRACES if folder else TRACES[:1])
+    if folder is None and requested != ["default"]:
+        other = next(name for name in requested if name != "default")
         raise InputError(
             f"trace {other!r}: only 'default' is embedded. Pass the folder of the published CSVs"
         )
-    return asked
+    return requested
 
 
 def _policies(names: Iterable[str] | None) -> list[str]:
     """Resolve published or k8slab policy names to published names, in the published order."""
-    ours = {name: label for label, name in POLICIES.items()}
-    asked = list(names or POLICIES)
-    for name in asked:
-        if name not in POLICIES and name not in ours:
-            raise UnknownName("FGD study policy", name, [*POLICIES, *ours])
-    chosen = {ours.get(name, name) for name in asked}
+    published_names = {name: label for label, name in POLICIES.items()}
+    requested = list(names or POLICIES)
+    for name in requested:
+        if name not in POLICIES and name not in published_names:
+            raise UnknownName("FGD study policy", name, [*POLICIES, *published_names])
+    chosen = {published_names.get(name, name) for name in requested}
     return [label for label in POLICIES if label in chosen]
 
 

@@ -24,8 +24,8 @@ from k8slab.files.text import read_text
 CURVES: Final = ("allocation", "frag_amount", "frag_ratio")
 RANDOM: Final = "01-Random"
 _KEY: Final = ["trace", "policy", "seed"]
-_FAILED: Final = ["cpu_milli", "gpu_milli", "gpus", "models", "pods"]
-_SHARED_TEXT: Final = (
+_FAILURE_COLUMNS: Final = ["cpu_milli", "gpu_milli", "gpus", "models", "pods"]
+_EMBEDDED_NOTE: Final = (
     "The embedded data has the same node and pod shapes as the published trace, but a different order, so the results "
     "only approximate the published values. For an exact reproduction, pass the folder of the published CSVs."
 )
@@ -58,8 +58,8 @@ class Reproduction:
     @classmethod
     def reading(cls, published: Path | None, sources: Mapping[str, str]) -> Reproduction:
         """Return a result without runs, loading the published values. Raises InputError if they are unreadable."""
-        nothing = pd.DataFrame()
-        return cls(nothing, nothing, nothing, None if published is None else read_published(published), sources)
+        empty = pd.DataFrame()
+        return cls(empty, empty, empty, None if published is None else read_published(published), sources)
 
     def of(self, runs: Sequence[Mapping[str, Any]]) -> Reproduction:
         """Return a copy that holds these runs."""
@@ -70,7 +70,7 @@ class Reproduction:
         for name in CURVES:
             curves[name] = np.concatenate([np.array(run[name], dtype=np.float64) for run in runs])
         failed = [[*(run["row"][key] for key in _KEY), *shape] for run in runs for shape in run["failed"]]
-        failures = pd.DataFrame(failed, columns=[*_KEY, *_FAILED])
+        failures = pd.DataFrame(failed, columns=[*_KEY, *_FAILURE_COLUMNS])
         return Reproduction(results, curves, failures, self.published, self.sources)
 
     @property
@@ -88,15 +88,15 @@ class Reproduction:
         columns = ["policy", "curve", "runs", "compared", "equal", "largest", "gap", "spread"]
         if self.published is None or self.embedded:
             return pd.DataFrame(columns=columns)
-        both = self.curves.merge(self.published, on=[*_KEY, "load"], suffixes=("", "_published"))
+        merged = self.curves.merge(self.published, on=[*_KEY, "load"], suffixes=("", "_published"))
         rows = []
-        for policy, part in both.groupby("policy", sort=False):
+        for policy, part in merged.groupby("policy", sort=False):
             for name in CURVES:
-                ours, theirs = part[name].to_numpy(), part[f"{name}_published"].to_numpy()
-                off = np.where(np.isnan(ours) & np.isnan(theirs), 0.0, np.abs(ours - theirs))
+                reproduced, reference = part[name].to_numpy(), part[f"{name}_published"].to_numpy()
+                error = np.where(np.isnan(reproduced) & np.isnan(reference), 0.0, np.abs(reproduced - reference))
                 gap, spread = _gap(part[part["load"] == 100], name)
-                row = (policy, name, len(part.drop_duplicates(_KEY)), len(off), int((off == 0).sum()))
-                rows.append((*row, float(np.nanmax(off)), gap, spread))
+                row = (policy, name, len(part.drop_duplicates(_KEY)), len(error), int((error == 0).sum()))
+                rows.append((*row, float(np.nanmax(error)), gap, spread))
         return pd.DataFrame(rows, columns=columns)
 
     def answer(self) -> str:
@@ -105,16 +105,16 @@ class Reproduction:
         trace = "default" if "default" in names else names[0]
         at_100 = self.results[self.results["trace"] == trace].groupby("policy")["alloc_100"].mean()
         if at_100.isna().all():
-            nothing = "no pod arrives near 100 % load, where the policies are compared"
-            return f"In trace {trace}, {nothing}. {self.verdict()}"
-        left = (100 - at_100).sort_values(kind="stable")
-        told = ", ".join(f"{policy.partition('-')[2]} {percent:.2f} %" for policy, percent in left.items())
-        return f"Unallocated GPUs when demand equals capacity (trace {trace}): {told}. {self.verdict()}"
+            reason = "no pod arrives near 100 % load, where the policies are compared"
+            return f"In trace {trace}, {reason}. {self.verdict()}"
+        unallocated = (100 - at_100).sort_values(kind="stable")
+        ranking = ", ".join(f"{policy.partition('-')[2]} {percent:.2f} %" for policy, percent in unallocated.items())
+        return f"Unallocated GPUs when demand equals capacity (trace {trace}): {ranking}. {self.verdict()}"
 
     def verdict(self) -> str:
         """Return a sentence on the agreement with the published values."""
         if self.embedded:
-            return _SHARED_TEXT
+            return _EMBEDDED_NOTE
         exact = self.differences[self.differences["policy"] != RANDOM]
         if len(exact) == 0:
             return "No published values were available for comparison."

@@ -29,7 +29,7 @@ _CODES: Final = dict(
     )
 )
 # The authors' simulator fixes the largest node at 128 cores and 8 GPUs, regardless of the cluster.
-LARGEST: Final = kernels.Largest(128_000, 8_000)
+LARGEST: Final = kernels.LargestNode(128_000, 8_000)
 LOADS: Final = 131  # columns of the published tables: arrived load 0 .. 130 %
 
 
@@ -55,7 +55,7 @@ class FgdRun:
     arrived: Ints
     used: Ints
     fragmented: Floats
-    nodes: kernels.Nodes
+    nodes: kernels.GpuNodes
 
     @property
     def failed(self) -> npt.NDArray[np.bool_]:
@@ -70,10 +70,10 @@ class FgdRun:
 
     def classes(self) -> dict[str, float]:
         """Return the final idle milli-GPU per fragmentation class; see `kernels.scheduling.gpu.CLASSES`."""
-        nodes, sums, one = self.nodes, np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
+        nodes, sums, node_sums = self.nodes, np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
         for i in range(len(nodes.cpu)):
-            kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, one)
-            sums += one
+            kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, node_sums)
+            sums += node_sums
         return dict(zip(kernels.CLASSES, sums.tolist(), strict=True))
 
 
@@ -82,30 +82,30 @@ def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = No
 
     `arrivals` may pass in `trace.arrivals(seed)` to avoid computing it again.
     """
-    given = arrivals or trace.arrivals(seed)
-    nodes = _rows(trace.nodes, given.node_rows)
-    pods = len(given.pod_rows)
-    placed = kernels.Placed(*(np.zeros(pods, dtype=np.int64) for _ in kernels.Placed._fields))
+    order = arrivals or trace.arrivals(seed)
+    nodes = _take_nodes(trace.nodes, order.node_rows)
+    pods = len(order.pod_rows)
+    placed = kernels.GpuPlacement(*(np.zeros(pods, dtype=np.int64) for _ in kernels.GpuPlacement._fields))
     kernels.place(
-        _CODES[policy], nodes, trace.shapes, trace.pod_shape[given.pod_rows], trace.pod_memory[given.pod_rows],
-        trace.typical, LARGEST, kernels.scratch_for(nodes, trace.shapes, pods), given.words.copy(),
-        given.cursors.copy(), placed,
+        _CODES[policy], nodes, trace.shapes, trace.pod_shape[order.pod_rows], trace.pod_memory[order.pod_rows],
+        trace.typical, LARGEST, kernels.scratch_for(nodes, trace.shapes, pods), order.words.copy(),
+        order.cursors.copy(), placed,
     )
-    asked = trace.pod_milli[given.pod_rows]
+    requested = trace.pod_milli[order.pod_rows]
     return FgdRun(
-        trace, policy, seed, given.pod_rows,
-        np.append(given.node_rows, -1)[placed.node],
+        trace, policy, seed, order.pod_rows,
+        np.append(order.node_rows, -1)[placed.node],
         placed.devices,
-        np.cumsum(asked),
-        np.cumsum(np.where(placed.node >= 0, asked, 0)),
+        np.cumsum(requested),
+        np.cumsum(np.where(placed.node >= 0, requested, 0)),
         placed.fragmented / trace.typical.total,
-        _rows(nodes, np.argsort(given.node_rows)),
+        _take_nodes(nodes, np.argsort(order.node_rows)),
     )
 
 
-def _rows(nodes: kernels.Nodes, rows: Ints) -> kernels.Nodes:
+def _take_nodes(nodes: kernels.GpuNodes, rows: Ints) -> kernels.GpuNodes:
     """Return a copy with these rows, in this order."""
-    return kernels.Nodes(*(np.ascontiguousarray(column[rows]) for column in nodes))
+    return kernels.GpuNodes(*(np.ascontiguousarray(column[rows]) for column in nodes))
 
 
 # -- Binning as in the published tables -------------------------------------------
@@ -135,8 +135,8 @@ def curves(run: FgdRun) -> Curves:
     load = np.rint(run.arrived / gpus / 10.0)
     allocation = np.round(run.used / gpus / 10.0, 2)
     idle = gpus * kernels.WHOLE - run.used
-    amount = printed(run.fragmented)
-    ratio = printed(100.0 * run.fragmented / np.maximum(idle, 1))
+    amount = round_like_printf(run.fragmented)
+    ratio = round_like_printf(100.0 * run.fragmented / np.maximum(idle, 1))
     means = [np.full(LOADS, np.nan) for _ in range(3)]
     for column in range(LOADS):
         samples = _samples(load, column)
@@ -156,7 +156,7 @@ def _samples(load: Floats, column: int) -> slice:
     return slice(start, stop)
 
 
-def printed(values: Floats) -> Floats:
+def round_like_printf(values: Floats) -> Floats:
     """Round to 2 decimals like printf, by the exact binary value. Multiplying by 100 can hide it near a tie."""
     hundredths = values * 100.0
     rounded: Floats = np.rint(hundredths) / 100.0

@@ -14,12 +14,20 @@ from k8slab.datasets import Cluster, Workload, openb
 from k8slab.datasets.openb import GPU_MODEL, GPU_SPEC
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MOST_DEVICES
+from k8slab.domain.devices import MAX_DEVICES
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.go_random import GoRandom
-from k8slab.kernels.scheduling.gpu import WHOLE, Nodes, Shapes, Typical, idle_nodes
-from k8slab.policies.gpu_shapes import Shape, accepted, counted, most_frequent, pod_shapes, shapes_of, typical_of
+from k8slab.kernels.scheduling.gpu import WHOLE, GpuNodes, PodShapes, TypicalPods, idle_nodes
+from k8slab.policies.gpu_shapes import (
+    Shape,
+    accepted_models,
+    build_typical,
+    count_pods_by_shape,
+    most_frequent,
+    pod_shapes,
+    to_kernel_shapes,
+)
 
 # The paper's 17 traces, by figure number. gpushare20 has no published values.
 FIGURES: Final = {
@@ -51,15 +59,15 @@ class Trace:
 
     name: str
     node_names: tuple[str, ...]
-    nodes: Nodes
+    nodes: GpuNodes
     models: tuple[str, ...]
     pod_names: tuple[str, ...]
     pod_shape: Ints
     pod_memory: Ints
     pod_milli: Ints
     shape_names: tuple[Shape, ...]
-    shapes: Shapes
-    typical: Typical
+    shapes: PodShapes
+    typical: TypicalPods
     source: str
     digest: str
 
@@ -74,27 +82,27 @@ class Trace:
         random.skip(1)
         pods = list(range(len(self.pod_names)))
         random.shuffle(pods)
-        pods = self._tuned(pods, random)
+        pods = self._resample(pods, random)
         random.skip(WATCHERS)
         rank = np.array(random.perm(len(self.node_names)), dtype=np.int64)
         return Arrivals(np.array(pods, dtype=np.int64), np.argsort(rank), *random.state())
 
-    def _tuned(self, pods: list[int], random: GoRandom) -> list[int]:
+    def _resample(self, pods: list[int], random: GoRandom) -> list[int]:
         """Remove random pods while demand exceeds the target, or append random clones while it is below."""
         target = self.gpus * WHOLE * LOAD_TENTHS // 10
         milli = self.pod_milli.tolist()
         # The authors' loop counts at most one GPU per clone against the target, so a multi-GPU clone may overshoot.
-        of_each = np.minimum(self.pod_milli, WHOLE).tolist()
-        asked = sum(milli)
-        if asked >= target:
-            while asked > target:
-                asked -= milli[pods.pop(random.intn(len(pods)))]
+        per_device = np.minimum(self.pod_milli, WHOLE).tolist()
+        demand = sum(milli)
+        if demand >= target:
+            while demand > target:
+                demand -= milli[pods.pop(random.intn(len(pods)))]
             return pods
         # Only a draw that exceeds the target ends the loop, so pods without GPUs are still added at the target.
         clone = random.intn(len(milli))
-        while asked + of_each[clone] <= target:
+        while demand + per_device[clone] <= target:
             pods.append(clone)
-            asked += milli[clone]
+            demand += milli[clone]
             clone = random.intn(len(milli))
         return pods
 
@@ -129,10 +137,10 @@ def read_trace(folder: Path | None, name: str) -> Trace:
 def _stamp(file: Path) -> tuple[int, int]:
     """Return the modification time and size of a file, as a cache key."""
     try:
-        found = file.stat()
+        status = file.stat()
     except OSError:
         return (0, 0)  # the reader reports the error
-    return found.st_mtime_ns, found.st_size
+    return status.st_mtime_ns, status.st_size
 
 
 @functools.lru_cache(maxsize=len(TRACES))
@@ -185,8 +193,8 @@ def trace_of(name: str, cluster: Cluster, workload: Workload) -> Trace:
         memory,
         gpu,
         shape_names,
-        shapes_of(shape_names, models),
-        typical_of(most_frequent(counted(shape_names, pod_shape)), len(pod_shape), models),
+        to_kernel_shapes(shape_names, models),
+        build_typical(most_frequent(count_pods_by_shape(shape_names, pod_shape)), len(pod_shape), models),
         workload.source.partition("\n")[0],
         f"{cluster.content_hash()[:32]}{workload.content_hash()[:32]}",
     )
@@ -195,22 +203,22 @@ def trace_of(name: str, cluster: Cluster, workload: Workload) -> Trace:
 def _check_devices(cluster: Cluster, file: str) -> None:
     gpus = cluster.allocatable[cluster.schema.index(GPU)]
     missing = cluster.labels[GPU_MODEL].codes < 0
-    for bad, column, shown, wanted in (
+    for bad, column, value, expected in (
         (gpus == 0, "gpu", "", "1 or more: the policies of this study place pods on nodes with GPUs"),
-        (gpus > MOST_DEVICES * WHOLE, "gpu", "", f"{MOST_DEVICES} or less"),
+        (gpus > MAX_DEVICES * WHOLE, "gpu", "", f"{MAX_DEVICES} or less"),
         (missing, "model", "missing", "the model of its GPUs"),
     ):
         if bad.any():
             row = int(np.argmax(bad))
             where = f"{file}, line {row + 2} (node {cluster.names[row]!r})"
-            raise InputError(f"{where}: {column} is {shown or gpus[row] // WHOLE}; expected {wanted}")
+            raise InputError(f"{where}: {column} is {value or gpus[row] // WHOLE}; expected {expected}")
 
 
 def _check_models(workload: Workload, file: str, cluster: Cluster) -> None:
     specs = workload.labels.get(GPU_SPEC) or Codes.none(len(workload))
     known = cluster.labels[GPU_MODEL].values
     for code, spec in enumerate(specs.values):
-        unknown = [model for model in accepted(spec) if model not in known]
+        unknown = [model for model in accepted_models(spec) if model not in known]
         if unknown:
             row = int(np.argmax(specs.codes == code))
             raise InputError(
@@ -219,7 +227,7 @@ def _check_models(workload: Workload, file: str, cluster: Cluster) -> None:
             )
 
 
-def _empty_nodes(cluster: Cluster, rows: Ints) -> Nodes:
+def _empty_nodes(cluster: Cluster, rows: Ints) -> GpuNodes:
     allocatable = cluster.allocatable[:, rows]
     cpu, memory, gpu = (allocatable[cluster.schema.index(resource)].copy() for resource in (CPU, MEMORY, GPU))
     devices = gpu // WHOLE

@@ -11,12 +11,12 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
-from k8slab.domain.api_parsing import listed
+from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import statistics
-from k8slab.experiments.node_autoscaling.relocation import resettled
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.node_autoscaling.relocation import relocate_workloads
+from k8slab.experiments.parallel import run_in_processes
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
@@ -92,30 +92,30 @@ def backtest(
         raise InputError("a backtest of a Simulation needs a duration; pass until, such as until='7d'")
     span = run.until_ns / SECOND_NS if until is None and isinstance(run, Run) else until
     until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
-    variants = _named(autoscalers)
+    variants = _named_variants(autoscalers)
     chosen = checked_seeds(seeds)
-    setups = {name: _setup(simulation, name, given) for name, given in variants.items()}
+    setups = {name: _setup(simulation, name, variant) for name, variant in variants.items()}
     tasks = [(name, seed) for seed in chosen for name in setups]
 
-    def live(task: tuple[str, int]) -> dict[str, Any]:
+    def run_task(task: tuple[str, int]) -> dict[str, Any]:
         name, seed = task
         run = setups[name].replaced(seed=seed).run(until_ns / SECOND_NS, progress=False)
-        return {"autoscaler": name, "seed": seed, **_measured(run, slo_ns)}
+        return {"autoscaler": name, "seed": seed, **_run_metrics(run, slo_ns)}
 
     rows: dict[int, dict[str, Any]] = {}
 
-    def found() -> Backtest:
+    def collect() -> Backtest:
         return Backtest.of([rows[number] for number in sorted(rows)], tuple(variants), slo_ns, until_ns)
 
-    told = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen), 'seed')}"
-    with progress_bar(told, len(tasks), show=progress) as bar:
+    label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen), 'seed')}"
+    with progress_bar(label, len(tasks), show=progress) as bar:
         try:
-            for number, row in side_by_side(live, tasks, workers, bar.tick):
+            for number, row in run_in_processes(run_task, tasks, workers, bar.tick):
                 rows[number] = row
                 bar.advance()
         except KeyboardInterrupt:
-            raise Interrupted(f"interrupted after {len(rows)} runs", partial=found() if rows else None) from None
-    return found()
+            raise Interrupted(f"interrupted after {len(rows)} runs", partial=collect() if rows else None) from None
+    return collect()
 
 
 @dataclass(frozen=True, eq=False)
@@ -174,10 +174,10 @@ class Backtest:
         """
         rows = []
         for name in self.names:
-            mine = self.frame[self.frame["autoscaler"] == name]
-            for metric, unit in METRICS.items() if len(mine) else ():
-                interval = statistics.bootstrap_mean(mine[metric].to_numpy(float))
-                rows.append((name, metric, interval.mean, interval.low, interval.high, len(mine), unit))
+            runs = self.frame[self.frame["autoscaler"] == name]
+            for metric, unit in METRICS.items() if len(runs) else ():
+                interval = statistics.bootstrap_mean(runs[metric].to_numpy(float))
+                rows.append((name, metric, interval.mean, interval.low, interval.high, len(runs), unit))
         return pd.DataFrame(rows, columns=["autoscaler", "metric", "mean", "low", "high", "seeds", "unit"])
 
     def differences(self, baseline: str | None = None) -> pd.DataFrame:
@@ -211,11 +211,11 @@ class Backtest:
             if wide.empty:
                 continue
             values = wide[others].to_numpy(float).T
-            found = statistics.paired_differences(values, wide[base].to_numpy(float), exact=exact)
+            results = statistics.paired_differences(values, wide[base].to_numpy(float), exact=exact)
             rows += [
-                (name, base, metric, one.interval.mean, one.interval.low, one.interval.high, one.p_value,
-                 one.distinguishable, one.verdict)
-                for name, one in zip(others, found, strict=True)
+                (name, base, metric, result.interval.mean, result.interval.low, result.interval.high, result.p_value,
+                 result.distinguishable, result.verdict)
+                for name, result in zip(others, results, strict=True)
             ]  # fmt: skip
         columns = ["autoscaler", "baseline", "metric", "difference", "low", "high", "p_value", "distinguishable",
                    "verdict"]  # fmt: skip
@@ -291,29 +291,29 @@ class Backtest:
     def _cost_and_wait(self) -> str:
         means = self.frame.groupby("autoscaler", sort=False)[["cost", "pending_p95", "pods_never_placed"]].mean()
         cost, waits = means["cost"], means["pending_p95"]
-        cheap, quick = _least(cost), _least(waits)
+        cheapest, fastest = _lowest(cost), _lowest(waits)
         seeds = counted(self.frame["seed"].nunique(), "seed")
-        told = f"Over {format_duration(self.until_ns)} and {seeds}, {joined(cheap)} "
-        told += f"{'has' if len(cheap) == 1 else 'have'} the lowest cost, {cost[cheap[0]]:,.2f}"
-        if not quick:
+        text = f"Over {format_duration(self.until_ns)} and {seeds}, {joined(cheapest)} "
+        text += f"{'has' if len(cheapest) == 1 else 'have'} the lowest cost, {cost[cheapest[0]]:,.2f}"
+        if not fastest:
             # No pod arrived.
-            return f"{told}."
+            return f"{text}."
         # Break ties in one metric by the other.
-        best, others = _least(waits[cheap]), _least(cost[quick])
-        if set(cheap) <= set(quick):
-            told += "; no other has a shorter 95th percentile pending time."
-        elif best[0] in quick:
-            told += f"; the 95th percentile pending time is shortest with {joined(best)}."
+        best, others = _lowest(waits[cheapest]), _lowest(cost[fastest])
+        if set(cheapest) <= set(fastest):
+            text += "; no other has a shorter 95th percentile pending time."
+        elif best[0] in fastest:
+            text += f"; the 95th percentile pending time is shortest with {joined(best)}."
         else:
-            told += (
+            text += (
                 f"; the 95th percentile pending time is {waits[best[0]]:,.0f} s with "
-                f"{'it' if len(cheap) == 1 else joined(best)}, and {waits[quick[0]]:,.0f} s with {joined(others)}, "
+                f"{'it' if len(cheapest) == 1 else joined(best)}, and {waits[fastest[0]]:,.0f} s with {joined(others)}, "
                 f"which {'costs' if len(others) == 1 else 'cost'} {cost[others[0]]:,.2f}."
             )
         # An autoscaler can look cheap because it leaves pods unscheduled.
         never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys((*best, *others))}
-        left = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
-        return told + "".join(left)
+        notes = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
+        return text + "".join(notes)
 
     def __repr__(self) -> str:
         seeds, needed = self.frame["seed"].nunique(), self.seeds_needed
@@ -368,63 +368,63 @@ class BacktestPlots:
         return "<plots of a backtest: .pareto()>"
 
 
-def _least(values: pd.Series) -> list[str]:
+def _lowest(values: pd.Series) -> list[str]:
     """Return the autoscalers with the smallest value, in order, or none if all values are NaN."""
     # Mathematically equal means can differ by rounding.
     return [str(name) for name in values.index[np.isclose(values, values.min(), rtol=1e-12, atol=0.0)]]
 
 
-def _named(given: Mapping[str, Autoscalers] | Sequence[Autoscalers]) -> dict[str, tuple[Any, ...]]:
-    if isinstance(given, Mapping):
-        found = {str(name): _listed(one) for name, one in given.items()}
+def _named_variants(autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers]) -> dict[str, tuple[Any, ...]]:
+    if isinstance(autoscalers, Mapping):
+        variants = {str(name): _as_tuple(autoscaler) for name, autoscaler in autoscalers.items()}
     else:
-        given = listed(given, "autoscalers", "autoscalers or lists of them, or a dict of them by name")
-        names = [" + ".join(getattr(one, "name", repr(one)) for one in _listed(each)) for each in given]
+        autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers or lists of them, or a dict of them by name")
+        names = [" + ".join(getattr(autoscaler, "name", repr(autoscaler)) for autoscaler in _as_tuple(variant)) for variant in autoscalers]
         for name in names:
             if names.count(name) > 1:
                 raise InputError(f"two autoscalers are named {name!r}; use unique names, or pass a dict by name")
-        found = dict(zip(names, map(_listed, given), strict=True))
-    if not found:
+        variants = dict(zip(names, map(_as_tuple, autoscalers), strict=True))
+    if not variants:
         raise InputError("no autoscalers to compare; expected at least one")
-    return found
+    return variants
 
 
-def _listed(one: Autoscalers) -> tuple[Any, ...]:
-    return tuple(one) if isinstance(one, list | tuple) else (one,)
+def _as_tuple(autoscaler: Autoscalers) -> tuple[Any, ...]:
+    return tuple(autoscaler) if isinstance(autoscaler, list | tuple) else (autoscaler,)
 
 
 def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> Simulation:
     """Return the simulation with these autoscalers, on its own cluster or on their groups' initial nodes."""
-    brings_nodes = any(hasattr(one, "groups") for one in autoscalers)
-    kept = tuple(one for one in simulation.autoscalers if not (brings_nodes and hasattr(one, "groups")))
-    groups: list[Any] = [group for one in (*kept, *autoscalers) for group in getattr(one, "groups", ())]
+    scales_nodes = any(hasattr(autoscaler, "groups") for autoscaler in autoscalers)
+    kept = tuple(autoscaler for autoscaler in simulation.autoscalers if not (scales_nodes and hasattr(autoscaler, "groups")))
+    groups: list[Any] = [group for autoscaler in (*kept, *autoscalers) for group in getattr(autoscaler, "groups", ())]
     if not groups:
-        found = ", ".join(type(one).__name__ for one in autoscalers) or "none"
+        type_names = ", ".join(type(autoscaler).__name__ for autoscaler in autoscalers) or "none"
         raise InputError(
-            f"{name}: no node autoscaler (found {found}), so node prices are unknown. Add one; for a fixed cluster, "
+            f"{name}: no node autoscaler (found {type_names}), so node prices are unknown. Add one; for a fixed cluster, "
             "use a ClusterAutoscaler whose NodeGroups have min_size=max_size."
         )
     cluster, parts = simulation.cluster, simulation.parts
-    if not _is_of(cluster, {group.name for group in groups}):
+    if not _consists_of_groups(cluster, {group.name for group in groups}):
         try:
-            cluster, moved = resettled(cluster, cluster_of(groups))
+            cluster, moved = relocate_workloads(cluster, cluster_of(groups))
             parts = (*moved, *parts)
         except InputError as error:
             raise InputError(f"{name} cannot start on the run's cluster or on its own node groups: {error}") from error
     return simulation.replaced(cluster=cluster, workload=parts, autoscalers=(*kept, *autoscalers))
 
 
-def _is_of(cluster: Cluster, names: set[str]) -> bool:
+def _consists_of_groups(cluster: Cluster, names: set[str]) -> bool:
     column = cluster.labels.get(GROUP_LABEL)
     return column is not None and set(column.to_array().tolist()) <= names
 
 
-def _measured(run: Run, slo_ns: int) -> dict[str, float]:
+def _run_metrics(run: Run, slo_ns: int) -> dict[str, float]:
     metrics = {name: value for name, (value, _) in run.metrics.items()}
-    waited = run.frames.pods["pending_s"].to_numpy()
-    missed = int((waited * SECOND_NS > slo_ns).sum())
-    found = {name: float(metrics.get(name, 0.0)) for name in METRICS}
-    found["slo_missed"] = float(missed)
-    found["slo_missed_percent"] = 100.0 * missed / max(len(waited), 1)
-    found["evictions"] = float(metrics.get("pods_evicted", 0.0))
-    return found
+    pending_s = run.frames.pods["pending_s"].to_numpy()
+    missed = int((pending_s * SECOND_NS > slo_ns).sum())
+    result = {name: float(metrics.get(name, 0.0)) for name in METRICS}
+    result["slo_missed"] = float(missed)
+    result["slo_missed_percent"] = 100.0 * missed / max(len(pending_s), 1)
+    result["evictions"] = float(metrics.get("pods_evicted", 0.0))
+    return result

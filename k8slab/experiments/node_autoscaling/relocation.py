@@ -17,7 +17,7 @@ from k8slab.errors import InputError
 from k8slab.simulation.workloads.specs import DaemonSet
 
 
-def resettled(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload | DaemonSet, ...]]:
+def relocate_workloads(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload | DaemonSet, ...]]:
     """Return `nodes` with the cluster's budgets and controllers, and the workloads to simulate there.
 
     The cluster's pods keep their specs and start as pending. DaemonSets that run on most nodes run on every new node.
@@ -36,13 +36,13 @@ def resettled(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple[Workload
         moves = [owner is None or owner.kind not in ("DaemonSet", "Node") for owner in owners]
         parts.append(cluster.bound.take((cluster.bound.leaving == 0) & np.array(moves, dtype=np.bool_)))
     if cluster.nominated is not None:
-        waiting = cluster.nominated.take(cluster.nominated.leaving == 0)
+        nominated = cluster.nominated.take(cluster.nominated.leaving == 0)
         # The nominated nodes do not exist in the new cluster.
-        said = [waiting.specs[row] for row in range(len(waiting))]
-        specs = Codes.of(None if spec is None else replace(spec, nominated_to="") for spec in said)
-        parts.append(replace(waiting, specs=specs))
-    found = tuple(part for part in parts if isinstance(part, DaemonSet) or len(part))
-    return replace(nodes, objects=cluster.objects), found
+        old_specs = [nominated.specs[row] for row in range(len(nominated))]
+        specs = Codes.of(None if spec is None else replace(spec, nominated_to="") for spec in old_specs)
+        parts.append(replace(nominated, specs=specs))
+    workloads = tuple(part for part in parts if isinstance(part, DaemonSet) or len(part))
+    return replace(nodes, objects=cluster.objects), workloads
 
 
 def _owners(pods: Workload) -> list[Owner | None]:
@@ -55,15 +55,15 @@ def _daemon_sets(cluster: Cluster, pods: Workload, owners: list[Owner | None]) -
     for row, owner in enumerate(owners):
         if owner is not None and owner.kind == "DaemonSet":
             rows.setdefault((pods.namespaces[row] or "", owner.name), []).append(row)
-    for (namespace, name), mine in rows.items():
-        if 2 * len(np.unique(cluster.bound_node[mine])) > len(cluster):
-            yield _daemon_set(f"{namespace}/daemonset/{name}", namespace, pods, mine[-1])
+    for (namespace, name), pod_rows in rows.items():
+        if 2 * len(np.unique(cluster.bound_node[pod_rows])) > len(cluster):
+            yield _daemon_set(f"{namespace}/daemonset/{name}", namespace, pods, pod_rows[-1])
 
 
 def _daemon_set(name: str, namespace: str, pods: Workload, row: int) -> DaemonSet:
     """Return a DaemonSet whose template matches the pod in `row`."""
-    asked: Ints = pods.requests[row]
-    amounts = {key: int(value) for key, value in zip(pods.schema.names, asked, strict=True) if value and key != PODS}
+    request: Ints = pods.requests[row]
+    amounts = {key: int(value) for key, value in zip(pods.schema.names, request, strict=True) if value and key != PODS}
     return DaemonSet(
         name,
         {key: f"{value}m" if unit_of(key) == "milli" else value for key, value in amounts.items()},

@@ -13,8 +13,8 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column, texts
-from k8slab.application.node_autoscaling.feasibility import Fits
-from k8slab.application.node_autoscaling.running_pods import BARE, BLOCKERS, LOCAL, MOVES, STAYS, RunningPods
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
+from k8slab.application.node_autoscaling.running_pods import BARE, BLOCK_REASONS, LOCAL, MOVES, STAYS, RunningPods
 from k8slab.domain.arrays import Ints
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.resources import PODS
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from k8slab.domain.ports import ClusterStatePort
 
 # Values of the `held_by` column, which says what blocks a node's removal.
-NODE, POD, BUDGET, AFFINITY, STORAGE, ROOM = "node", "pod", "budget", "affinity", "local storage", "room"
+NODE, POD, BUDGET, AFFINITY, STORAGE, CAPACITY = "node", "pod", "budget", "affinity", "local storage", "room"
 EMPTY = ""
-_SHOWN: Final = 20
+_MAX_HTML_ROWS: Final = 20
 
 
 def removable_nodes(
@@ -81,10 +81,10 @@ def removable_nodes(
     chosen = filters_only(as_policy(policy), scoring=scoring)
     if check_gpu_model(gpu_model) == "devices":
         running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
-        chosen = GpuConstraints.of(state.node_columns().labels, [running]).applied_to(chosen)
-    asking = _Asking(state, chosen, bare_block=not bare_pods_move)
+        chosen = GpuConstraints.from_pods(state.node_columns().labels, [running]).applied_to(chosen)
+    simulator = _DrainSimulator(state, chosen, bare_block=not bare_pods_move)
     with progress_bar("removable nodes", state.node_count, show=progress) as bar:
-        return asking.answer(bar.advance)
+        return simulator.evaluate(bar.advance)
 
 
 @dataclass(frozen=True, eq=False)
@@ -112,24 +112,24 @@ class RemovableNodes:
 
     def _hint(self) -> str:
         """Return advice about bare pods, which block every node of a workload that has no controllers."""
-        bare = int((self.frame["reason"] == BLOCKERS[BARE]).sum())
+        bare = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
         if not bare:
             return ""
         return f"; {counted(bare, 'node')} blocked by pods without a controller (pass bare_pods_move=True to move them)"
 
     def __repr__(self) -> str:
-        could = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"
-        return f"<RemovableNodes: {could}{self._hint()}>"
+        text = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"
+        return f"<RemovableNodes: {text}{self._hint()}>"
 
     def _repr_html_(self) -> str:
-        could = int(self.frame["removable"].sum())
+        removable = int(self.frame["removable"].sum())
         held = [(str(kind), int(nodes)) for kind, nodes in self.summary.itertuples(index=False) if kind]
-        told = ", ".join(f"{escape(kind)} {nodes:,}" for kind, nodes in held)
-        shown = self.frame.head(_SHOWN).to_html(index=False, float_format=lambda value: f"{value:.1f}")
-        rest = f"<p>... and {len(self.frame) - _SHOWN:,} more</p>" if len(self.frame) > _SHOWN else ""
+        blockers = ", ".join(f"{escape(kind)} {nodes:,}" for kind, nodes in held)
+        shown = self.frame.head(_MAX_HTML_ROWS).to_html(index=False, float_format=lambda value: f"{value:.1f}")
+        rest = f"<p>... and {len(self.frame) - _MAX_HTML_ROWS:,} more</p>" if len(self.frame) > _MAX_HTML_ROWS else ""
         return (
-            f"<p><b>{could:,} of {len(self.frame):,} nodes are removable</b>, each considered separately"
-            f"{'; blocked by: ' + told if told else ''}{self._hint()}.</p>{shown}{rest}"
+            f"<p><b>{removable:,} of {len(self.frame):,} nodes are removable</b>, each considered separately"
+            f"{'; blocked by: ' + blockers if blockers else ''}{self._hint()}.</p>{shown}{rest}"
         )
 
 
@@ -150,14 +150,14 @@ def _state_of(source: Any) -> ClusterStatePort:
     raise InputError(f"source is a {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
 
 
-class _Asking:
+class _DrainSimulator:
     """Simulates the drain of each node, with inputs that are computed once for all nodes."""
 
     def __init__(self, state: ClusterStatePort, policy: Policy, *, bare_block: bool) -> None:
         self._state = state
         self._policy = policy
         none = np.full(state.node_count, -1, dtype=np.int32)
-        self._fits = Fits(policy, state, [], lambda: none)
+        self._feasibility = FeasibilityCache(policy, state, [], lambda: none)
         self._budget_of = self._budgets()
         self._running = RunningPods(
             state, lambda rows: np.zeros(len(rows), dtype=np.bool_), bare_block=bare_block,
@@ -166,161 +166,161 @@ class _Asking:
         rows = self._running.rows()
         self._rows = rows[np.argsort(state.pod_node[rows], kind="stable")]
         self._nodes = state.pod_node[self._rows].astype(np.int64)
-        self._kinds = self._running.kinds(self._rows)
+        self._statuses = self._running.statuses(self._rows)
 
     def _budgets(self) -> npt.NDArray[np.int32]:
         """Return the strictest disruption budget of each pod, int32[P], or -1 if it has none."""
         state = self._state
-        found = np.full(state.pod_count, -1, dtype=np.int32)
+        budget_of = np.full(state.pod_count, -1, dtype=np.int32)
         budgets = state.objects.budgets
         if not budgets:
-            return found
+            return budget_of
         rows = np.flatnonzero(state.pod_alive)
         pods = state.pod_columns(rows)
         for number in sorted(range(len(budgets)), key=lambda k: -budgets[k].allowed):
             budget = budgets[number]
-            mine = selector_mask(budget.selector, pods.labels, len(rows)) & pods.namespaces.equals(budget.namespace)
-            found[rows[mine]] = number
-        return found
+            covered = selector_mask(budget.selector, pods.labels, len(rows)) & pods.namespaces.equals(budget.namespace)
+            budget_of[rows[covered]] = number
+        return budget_of
 
-    def answer(self, report: Callable[[int], None]) -> RemovableNodes:
+    def evaluate(self, report: Callable[[int], None]) -> RemovableNodes:
         """Evaluate every live node."""
         nodes = np.flatnonzero(self._state.node_alive)
-        held_by, why, blocking = self._holds(nodes)
-        target, stuck = self._tried(nodes, report)
-        for place in np.flatnonzero(stuck >= 0).tolist():
-            if not held_by[place]:
-                held_by[place], why[place] = self._lack(int(stuck[place]), int(nodes[place]))
-                blocking[place] = int(self._rows[stuck[place]])
-        return RemovableNodes(self._frame(nodes, held_by, why, blocking), self._moves(nodes, held_by, target))
+        held_by, reasons, blocking = self._static_blockers(nodes)
+        target, unplaced = self._simulate(nodes, report)
+        for index in np.flatnonzero(unplaced >= 0).tolist():
+            if not held_by[index]:
+                held_by[index], reasons[index] = self._explain_no_fit(int(unplaced[index]), int(nodes[index]))
+                blocking[index] = int(self._rows[unplaced[index]])
+        return RemovableNodes(self._frame(nodes, held_by, reasons, blocking), self._moves(nodes, held_by, target))
 
     # -- blockers that do not depend on capacity -------------------------------------------
 
-    def _holds(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
-        place_of = np.full(self._state.node_count, -1, dtype=np.int64)
-        place_of[nodes] = np.arange(len(nodes))
-        held_by, why, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
+    def _static_blockers(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
+        index_of = np.full(self._state.node_count, -1, dtype=np.int64)
+        index_of[nodes] = np.arange(len(nodes))
+        held_by, reasons, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
         budgets = self._state.objects.budgets
         allowed = np.array([budget.allowed for budget in budgets] + [1])
-        of = self._budget_of[self._rows]
+        pod_budgets = self._budget_of[self._rows]
         disabled = self._state.node_label(SCALE_DOWN_DISABLED)
-        for place in np.flatnonzero(disabled.equals("true")[nodes]).tolist() if disabled is not None else ():
-            held_by[place], why[place] = NODE, "ScaleDownDisabledAnnotation"
-        spent = (allowed[of] < 1) & (self._kinds == MOVES)
-        for k in np.flatnonzero((self._kinds > STAYS) | spent).tolist():
-            place = int(place_of[self._nodes[k]])
-            if held_by[place]:
+        for index in np.flatnonzero(disabled.equals("true")[nodes]).tolist() if disabled is not None else ():
+            held_by[index], reasons[index] = NODE, "ScaleDownDisabledAnnotation"
+        exhausted = (allowed[pod_budgets] < 1) & (self._statuses == MOVES)
+        for k in np.flatnonzero((self._statuses > STAYS) | exhausted).tolist():
+            index = int(index_of[self._nodes[k]])
+            if held_by[index]:
                 continue
-            kind = int(self._kinds[k])
-            blocking[place] = int(self._rows[k])
+            kind = int(self._statuses[k])
+            blocking[index] = int(self._rows[k])
             if kind > STAYS:
-                held_by[place], why[place] = (STORAGE if kind == LOCAL else POD), BLOCKERS[kind]
+                held_by[index], reasons[index] = (STORAGE if kind == LOCAL else POD), BLOCK_REASONS[kind]
             else:
-                budget = budgets[int(of[k])]
-                held_by[place] = BUDGET
-                why[place] = f"budget {budget.namespace}/{budget.name} allows no disruption"
-        return held_by, why, blocking
+                budget = budgets[int(pod_budgets[k])]
+                held_by[index] = BUDGET
+                reasons[index] = f"budget {budget.namespace}/{budget.name} allows no disruption"
+        return held_by, reasons, blocking
 
     # -- drain simulation --------------------------------------------------------------------
 
-    def _tried(self, nodes: Ints, report: Callable[[int], None]) -> tuple[Ints, Ints]:
+    def _simulate(self, nodes: Ints, report: Callable[[int], None]) -> tuple[Ints, Ints]:
         """Return each pod's destination, and each node's first pod that does not fit (an index into `_rows`).
 
         In both arrays, -1 means none.
         """
-        from k8slab.kernels.node_autoscaling.repacking import empty_each, link
+        from k8slab.kernels.node_autoscaling.repacking import link_pods_by_node, simulate_each_drain
 
-        state, fits = self._state, self._fits
-        movers = np.flatnonzero(self._kinds == MOVES)
-        classes = fits.class_of(self._rows)
+        state, feasibility = self._state, self._feasibility
+        movers = np.flatnonzero(self._statuses == MOVES)
+        classes = feasibility.class_of(self._rows)
         head = np.full(state.node_count, -1, dtype=np.int64)
-        last, following = head.copy(), np.full(len(self._rows), -1, dtype=np.int64)
-        link(movers, self._nodes[movers], head, last, following)
+        last, next_pod = head.copy(), np.full(len(self._rows), -1, dtype=np.int64)
+        link_pods_by_node(movers, self._nodes[movers], head, last, next_pod)
         free = np.ascontiguousarray((state.allocatable - state.requested).T)
-        target, stuck = np.full(len(self._rows), -1, dtype=np.int64), np.full(len(nodes), -1, dtype=np.int64)
-        compared = bool(self._policy.scores)
-        relational = fits.relational[classes[movers]] | compared
-        slow = np.unique(self._nodes[movers][relational])
-        quick = ~np.isin(nodes, slow)
+        target, unplaced = np.full(len(self._rows), -1, dtype=np.int64), np.full(len(nodes), -1, dtype=np.int64)
+        uses_scores = bool(self._policy.scores)
+        relational = feasibility.relational[classes[movers]] | uses_scores
+        plugin_nodes = np.unique(self._nodes[movers][relational])
+        use_kernel = ~np.isin(nodes, plugin_nodes)
         for first in range(0, len(nodes), 256):
             part = np.arange(first, min(first + 256, len(nodes)))
-            mine = part[quick[part]]
-            failed = np.empty(len(mine), dtype=np.int64)
-            empty_each(
-                nodes[mine], head, following, classes, fits.request, fits.verdicts(), free, fits.is_open(), target,
+            batch = part[use_kernel[part]]
+            failed = np.empty(len(batch), dtype=np.int64)
+            simulate_each_drain(
+                nodes[batch], head, next_pod, classes, feasibility.request, feasibility.matrix(), free, feasibility.is_open(), target,
                 failed,
             )  # fmt: skip
-            stuck[mine] = failed
-            for place in part[~quick[part]].tolist():
-                stuck[place] = self._tried_by_policy(int(nodes[place]), movers, target)
+            unplaced[batch] = failed
+            for index in part[~use_kernel[part]].tolist():
+                unplaced[index] = self._simulate_with_plugins(int(nodes[index]), movers, target)
             report(len(part))
-        return target, stuck
+        return target, unplaced
 
-    def _tried_by_policy(self, node: int, movers: Ints, target: Ints) -> int:
+    def _simulate_with_plugins(self, node: int, movers: Ints, target: Ints) -> int:
         """Simulate one node's drain with the policy's plugins, for inter-pod constraints or scoring."""
-        mine = movers[self._nodes[movers] == node]
+        node_pods = movers[self._nodes[movers] == node]
         none = np.zeros(self._state.node_count, dtype=np.bool_)
         columns = without_node(self._state.node_columns(), node, none)
-        found = self._policy.place(columns, self._state.pod_columns(self._rows[mine])).node_rows
-        if (found < 0).any():
-            return int(mine[np.argmin(found)])
-        target[mine] = found
+        targets = self._policy.place(columns, self._state.pod_columns(self._rows[node_pods])).node_rows
+        if (targets < 0).any():
+            return int(node_pods[np.argmin(targets)])
+        target[node_pods] = targets
         return -1
 
-    def _lack(self, place: int, node: int) -> tuple[str, str]:
+    def _explain_no_fit(self, index: int, node: int) -> tuple[str, str]:
         """Return the kind of blocker and the reason for a pod that fits on no other node."""
-        state, fits = self._state, self._fits
-        pod_class = int(fits.class_of(self._rows[place : place + 1])[0])
-        others = fits.is_open() & fits.on_node()[pod_class]
+        state, feasibility = self._state, self._feasibility
+        pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
+        others = feasibility.is_open() & feasibility.on_node()[pod_class]
         others[node] = False
         if not others.any():
-            has_model = model_codes(state.pod_columns(self._rows[place : place + 1]))[0] >= 0
+            has_model = model_codes(state.pod_columns(self._rows[index : index + 1]))[0] >= 0
             rules = "selectors, affinity and GPU models" if has_model else "selectors and affinity"
             return AFFINITY, f"no other node that its tolerations, {rules} allow"
-        request = fits.request[pod_class]
-        asks = request > 0
+        request = feasibility.request[pod_class]
+        is_requested = request > 0
         free = (state.allocatable - state.requested)[:, others]
         fitting = free >= request[:, None]
-        if fitting[asks].all(axis=0).any():
-            pod_rows = self._rows[place : place + 1]
-            if not (fitting[asks].all(axis=0) & fits.has_devices(int(pod_rows[0]))[others]).any():
-                return ROOM, "no other node has enough free GPU devices"
-            only_devices = fits.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
-            if fits.relational[pod_class] and not only_devices:
+        if fitting[is_requested].all(axis=0).any():
+            pod_rows = self._rows[index : index + 1]
+            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[others]).any():
+                return CAPACITY, "no other node has enough free GPU devices"
+            only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
+            if feasibility.relational[pod_class] and not only_devices:
                 return AFFINITY, "the rules about other pods leave no other node"
-            return ROOM, "the room is taken by other pods of this node"
+            return CAPACITY, "the room is taken by other pods of this node"
         for row, name in enumerate(state.schema.names):
-            if asks[row] and not fitting[row].any():
-                return ROOM, f"no other node has enough {name}"
-        return ROOM, "no other node has enough of everything"
+            if is_requested[row] and not fitting[row].any():
+                return CAPACITY, f"no other node has enough {name}"
+        return CAPACITY, "no other node has enough of everything"
 
     # -- frames --------------------------------------------------------------------------------
 
-    def _frame(self, nodes: Ints, held_by: list[str], why: list[str], blocking: list[int]) -> pd.DataFrame:
+    def _frame(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> pd.DataFrame:
         state = self._state
-        moving = np.bincount(self._nodes[self._kinds != STAYS], minlength=state.node_count)[nodes]
+        moving = np.bincount(self._nodes[self._statuses != STAYS], minlength=state.node_count)[nodes]
         frame: dict[str, Any] = {
             "node": texts(state.node_name(int(node)) for node in nodes),
             "removable": np.array([not held for held in held_by], dtype=np.bool_),
             "pods": moving.astype(np.int64),
             "held_by": texts(held_by),
-            "reason": texts(why),
+            "reason": texts(reasons),
             "pod": texts(None if row < 0 else state.pod_name(row) for row in blocking),
         }
         for resource in state.schema.names:
             if resource != PODS:
                 row = state.schema.index(resource)
-                has, holds = state.allocatable[row, nodes], state.requested[row, nodes]
+                allocatable, requested = state.allocatable[row, nodes], state.requested[row, nodes]
                 share = np.full(len(nodes), np.nan)
-                np.divide(100.0 * holds, has, out=share, where=has > 0)
+                np.divide(100.0 * requested, allocatable, out=share, where=allocatable > 0)
                 frame[percent_column(resource, "requested")] = share
         return pd.DataFrame(frame)
 
     def _moves(self, nodes: Ints, held_by: list[str], target: Ints) -> pd.DataFrame:
         state = self._state
-        could = np.zeros(state.node_count, dtype=np.bool_)
-        could[nodes] = np.array([not held for held in held_by], dtype=np.bool_)
-        moved = np.flatnonzero(could[self._nodes] & (self._kinds == MOVES) & (target >= 0))
+        removable = np.zeros(state.node_count, dtype=np.bool_)
+        removable[nodes] = np.array([not held for held in held_by], dtype=np.bool_)
+        moved = np.flatnonzero(removable[self._nodes] & (self._statuses == MOVES) & (target >= 0))
         names = state.node_names.to_array()
         return pd.DataFrame(
             {

@@ -39,7 +39,7 @@ def _loss(members: int, level: float) -> dict[str, Any]:
     return {"loss": level}
 
 
-def _deaf(members: int, level: float) -> dict[str, Any]:
+def _inbound_loss(members: int, level: float) -> dict[str, Any]:
     """Drop this fraction of the last member's inbound messages. Its outbound messages are unaffected."""
     loss: Matrix = np.zeros((members, members))
     loss[:, -1] = level
@@ -62,7 +62,7 @@ def _drift(members: int, level: float) -> dict[str, Any]:
 # Condition name -> function that maps a level from 0 to 1 to `ElectionSetup` fields.
 CONDITIONS: Final[dict[str, Callable[[int, float], dict[str, Any]]]] = {
     "loss": _loss,
-    "deaf member": _deaf,
+    "deaf member": _inbound_loss,
     "cut link": _cut_link,
     "clock drift": _drift,
 }
@@ -211,36 +211,36 @@ def ablate_elections(
     if condition not in CONDITIONS:
         raise UnknownName("condition", condition, CONDITIONS)
     chosen = [float(level) for level in (LEVELS[condition] if levels is None else levels)]
-    most = 1.0 if condition != "clock drift" else 0.99
-    if not chosen or not all(0.0 <= level <= most for level in chosen):
-        raise InputError(f"levels={chosen}: expected one or more values from 0 to {most:g}")
+    max_level = 1.0 if condition != "clock drift" else 0.99
+    if not chosen or not all(0.0 <= level <= max_level for level in chosen):
+        raise InputError(f"levels={chosen}: expected one or more values from 0 to {max_level:g}")
     if trials < 2 or minutes <= 0.0:
         raise InputError(f"trials={trials}, minutes={minutes}: expected at least two trials and minutes > 0")
-    base = setup if setup is not None else DEFAULT
+    base = setup if setup is not None else DEFAULT_SETUP
     rows: list[tuple[Any, ...]] = []
     with progress_bar(f"elections: {condition}", len(chosen) * len(SWITCHES), show=progress) as bar:
         for level in chosen:
             for name, (pre_vote, check_quorum) in SWITCHES.items():
-                parts = {**vars(base), **CONDITIONS[condition](base.members, level)}
-                parts |= {"pre_vote": pre_vote, "check_quorum": check_quorum}
-                played = run_elections(
-                    ElectionSetup(**parts), trials=trials, seed=seed, until="horizon", horizon=60_000.0 * minutes
+                fields = {**vars(base), **CONDITIONS[condition](base.members, level)}
+                fields |= {"pre_vote": pre_vote, "check_quorum": check_quorum}
+                elections = run_elections(
+                    ElectionSetup(**fields), trials=trials, seed=seed, until="horizon", horizon=60_000.0 * minutes
                 )
-                rows += _rows(condition, level, name, played, minutes)
+                rows += _rows(condition, level, name, elections, minutes)
                 bar.advance()
     columns = ["condition", "level_percent", "switches", "metric", "mean", "low", "high", "trials"]
     return Ablation(condition, base, pd.DataFrame(rows, columns=columns))
 
 
 # A local network with three heartbeats per minimum election timeout, and etcd's timer reset on a new term.
-DEFAULT: Final = ElectionSetup(timeout=(150.0, 300.0), heartbeat=50.0, delay=(1.0, 5.0), patient_on_new_term=True)
+DEFAULT_SETUP: Final = ElectionSetup(timeout=(150.0, 300.0), heartbeat=50.0, delay=(1.0, 5.0), patient_on_new_term=True)
 
 
-def _rows(condition: str, level: float, switches: str, played: Elections, minutes: float) -> list[tuple[Any, ...]]:
+def _rows(condition: str, level: float, switches: str, elections: Elections, minutes: float) -> list[tuple[Any, ...]]:
     values = {
-        "unserved_percent": 100.0 * (1.0 - played.served_share),
-        "leaders_per_minute": played.leaders / minutes,
-        "candidacies_per_minute": played.candidacies / minutes,
+        "unserved_percent": 100.0 * (1.0 - elections.served_share),
+        "leaders_per_minute": elections.leaders / minutes,
+        "candidacies_per_minute": elections.candidacies / minutes,
     }
     rows = []
     for metric, sample in values.items():

@@ -7,13 +7,13 @@ from html import escape
 from typing import Any, Final
 
 from k8slab.errors import InputError, Interrupted
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 from k8slab.experiments.progress import progress_bar
 from k8slab.limits import TRIALS
 from k8slab.simulation.raft.lab import RaftLab
 
 # Schedules per task: about half a second of work, which keeps the progress bar and Ctrl-C responsive.
-_BLOCK: Final = 20
+_BLOCK_SIZE: Final = 20
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,7 @@ class Soak:
         return self.schedules > 0 and not self.broken
 
     def __add__(self, other: Soak) -> Soak:
-        sums: dict[str, Any] = {name: getattr(self, name) + getattr(other, name) for name in _SUMS}
+        sums: dict[str, Any] = {name: getattr(self, name) + getattr(other, name) for name in _SUMMED_FIELDS}
         return Soak(first_seed=min(self.first_seed, other.first_seed), **sums)
 
     def __str__(self) -> str:
@@ -84,13 +84,13 @@ class Soak:
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><td>{one.seed}</td><td>{escape(one.rule)}</td><td>{escape(one.text)}</td></tr>" for one in self.broken
+            f"<tr><td>{failure.seed}</td><td>{escape(failure.rule)}</td><td>{escape(failure.text)}</td></tr>" for failure in self.broken
         )
         table = f"<table><tr><th>seed</th><th>rule</th><th>description</th></tr>{rows}</table>" if rows else ""
         return f"<p>{escape(str(self))}</p>{table}"
 
 
-_SUMS: Final = ("schedules", "events", "commits", "elections", "operations", "helped", "broken")
+_SUMMED_FIELDS: Final = ("schedules", "events", "commits", "elections", "operations", "helped", "broken")
 
 
 def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = None, progress: bool = True) -> Soak:
@@ -127,11 +127,11 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
     if schedules < 1 or seed < 0:
         raise InputError(f"schedules={schedules}, seed={seed}: expected schedules >= 1 and seed >= 0")
     TRIALS.check(schedules, "schedules")
-    blocks = [range(first, min(first + _BLOCK, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK)]
+    blocks = [range(first, min(first + _BLOCK_SIZE, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK_SIZE)]
     total = Soak(seed, 0, 0, 0, 0, 0, 0, ())
     with progress_bar("fault schedules", schedules, show=progress) as bar:
         try:
-            for _, part in side_by_side(play_block, blocks, workers, bar.tick):
+            for _, part in run_in_processes(run_block, blocks, workers, bar.tick):
                 total += part
                 bar.advance(part.schedules)
         except KeyboardInterrupt:
@@ -142,19 +142,19 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
     return total
 
 
-def play_block(seeds: range) -> Soak:
+def run_block(seeds: range) -> Soak:
     """Run the random schedules of these seeds, and minimize any that fail."""
-    events = commits = elections = operations = helped = 0
-    broken = []
+    events = commits = elections = operations = repaired = 0
+    failures = []
     lab = RaftLab()
     for run in lab.search(seeds):
         events += run.record.events
         commits += len(run.record.commits)
         elections += sum(change.role == "leader" for change in run.record.roles)
         operations += len(run.history)
-        helped += run.record.helped
+        repaired += run.record.helped
         if run.violation is not None:
-            short = lab.shrink(run)
-            actions = tuple(str(action) for action in short.schedule.actions)
-            broken.append(BrokenRule(run.schedule.seed, run.violation.rule, run.violation.text, actions))
-    return Soak(seeds.start, len(seeds), events, commits, elections, operations, helped, tuple(broken))
+            minimized = lab.shrink(run)
+            actions = tuple(str(action) for action in minimized.schedule.actions)
+            failures.append(BrokenRule(run.schedule.seed, run.violation.rule, run.violation.text, actions))
+    return Soak(seeds.start, len(seeds), events, commits, elections, operations, repaired, tuple(failures))

@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.errors import Interrupted
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.statistics import identical_runs, paired_differences
 from k8slab.files.csv_writer import csv_text
@@ -30,37 +30,37 @@ Pair = tuple["Metrics", "Metrics"]
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
 
 
-def lived_otherwise(
-    base: Run, otherwise: Simulation, seeds: int, workers: int | None, progress: bool
+def run_counterfactual(
+    base: Run, alternative: Simulation, seeds: int, workers: int | None, progress: bool
 ) -> Counterfactual:
     """Run `otherwise` for the duration of `base`, then both for more seeds. See `Run.counterfactual`."""
     seeds = check_integer(seeds, "seeds", 1)
     SEEDS.check(seeds, "seeds")
     until_ns, runs = base.until_ns, 2 * seeds - 1
     span = f"{until_ns}ns"
-    what = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
-    further = [(one, one.seed + more) for more in range(1, seeds) for one in (base.simulation, otherwise)]
+    label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
+    tasks = [(variant, variant.seed + offset) for offset in range(1, seeds) for variant in (base.simulation, alternative)]
 
-    def live(task: tuple[Simulation, int]) -> Metrics:
+    def run_task(task: tuple[Simulation, int]) -> Metrics:
         simulation, seed = task
         return simulation.replaced(seed=seed).run(span, progress=False).metrics
 
-    with progress_bar(f"{what} {format_duration(until_ns)}", runs * until_ns, show=progress) as bar:
-        other = otherwise.run(span, progress=bar.reach)
-        found: dict[int, Metrics] = {}
+    with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress) as bar:
+        other = alternative.run(span, progress=bar.set_completed)
+        results: dict[int, Metrics] = {}
 
         def pairs() -> list[Pair]:
-            whole = [more for more in range(0, len(further), 2) if more in found and more + 1 in found]
-            return [(base.metrics, other.metrics), *((found[more], found[more + 1]) for more in whole)]
+            complete = [offset for offset in range(0, len(tasks), 2) if offset in results and offset + 1 in results]
+            return [(base.metrics, other.metrics), *((results[offset], results[offset + 1]) for offset in complete)]
 
         try:
-            for number, metrics in side_by_side(live, further, workers, bar.tick):
-                found[number] = metrics
-                bar.reach((1 + len(found)) * until_ns)
+            for number, metrics in run_in_processes(run_task, tasks, workers, bar.tick):
+                results[number] = metrics
+                bar.set_completed((1 + len(results)) * until_ns)
         except KeyboardInterrupt as error:
             partial = Counterfactual(base, other, pairs())
-            stopped = f"{error or 'interrupted'}, after {len(partial.pairs)} of {seeds} pairs"
-            raise Interrupted(stopped, partial=partial) from None
+            message = f"{error or 'interrupted'}, after {len(partial.pairs)} of {seeds} pairs"
+            raise Interrupted(message, partial=partial) from None
     return Counterfactual(base, other, pairs())
 
 
@@ -93,7 +93,7 @@ class Counterfactual:
 
     def _values(self) -> tuple[list[str], Floats, Floats]:
         """Return the metrics common to all runs, and their base and other values as float64[metrics, seeds]."""
-        names = [name for name in self.pairs[0][0] if all(name in one and name in two for one, two in self.pairs)]
+        names = [name for name in self.pairs[0][0] if all(name in first and name in second for first, second in self.pairs)]
         base, other = (
             np.array([[pair[side][name][0] for pair in self.pairs] for name in names], dtype=np.float64)
             for side in (0, 1)
@@ -118,7 +118,7 @@ class Counterfactual:
 
         names, base, other = self._values()
         # Each metric is tested separately. It has only one comparison, so no correction applies.
-        found = [
+        results = [
             paired_differences(b[None], a, exact=self.exact)[0] if np.isfinite(b - a).all() else None
             for a, b in zip(base, other, strict=True)
         ]
@@ -126,9 +126,9 @@ class Counterfactual:
             {
                 "metric": np.array(names, dtype=object), "base": base.mean(axis=1), "other": other.mean(axis=1),
                 "difference": (other - base).mean(axis=1),
-                "low": [np.nan if one is None else one.interval.low for one in found],
-                "high": [np.nan if one is None else one.interval.high for one in found],
-                "verdict": np.array(["" if one is None else one.verdict for one in found], dtype=object),
+                "low": [np.nan if result is None else result.interval.low for result in results],
+                "high": [np.nan if result is None else result.interval.high for result in results],
+                "verdict": np.array(["" if result is None else result.verdict for result in results], dtype=object),
                 "pairs": np.full(len(names), len(self.pairs)),
                 "unit": np.array([self.base.metrics[name][1] for name in names], dtype=object),
             }
@@ -163,16 +163,16 @@ class Counterfactual:
             One row per pod, with its node, wait time, restarts and evictions in each run, and the differences.
         """
         columns: list[Any] = ["pod", "node", *_DIFFERENCES]
-        one, two = (
+        base_pods, other_pods = (
             # A StatefulSet reuses pod names, so pods of the same name are matched by occurrence.
             pods[columns].assign(again=pods.groupby("pod").cumcount())
             for pods in (self.base.frames.pods, self.other.frames.pods)
         )
-        both = one.merge(two, on=["pod", "again"], suffixes=("_base", "_other"), validate="one_to_one")
-        both = both.drop(columns="again")
+        merged = base_pods.merge(other_pods, on=["pod", "again"], suffixes=("_base", "_other"), validate="one_to_one")
+        merged = merged.drop(columns="again")
         for name in _DIFFERENCES:
-            both[f"{name}_difference"] = both[f"{name}_other"] - both[f"{name}_base"]
-        return both
+            merged[f"{name}_difference"] = merged[f"{name}_other"] - merged[f"{name}_base"]
+        return merged
 
     def __repr__(self) -> str:
         pairs = f", {len(self.pairs)} pairs" if len(self.pairs) > 1 else ""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Never
 
 import numpy as np
 
-from k8slab.analysis.runtime.metric_text import named, shown
+from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
@@ -35,9 +35,9 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
-DERIVED: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
+DERIVED_FRAMES: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
                   "node_groups", "node_intervals", "descheduled")  # fmt: skip
-FRAME_NAMES: Final = (*DERIVED, *TABLES)
+FRAME_NAMES: Final = (*DERIVED_FRAMES, *TABLES)
 # The additional frames of a run that has a store.
 STORE_FRAMES: Final = ("commits", "leaderless")
 Metrics = dict[str, tuple[float, str]]
@@ -87,7 +87,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         self._world = world
         self._history = history
         self._names = (*FRAME_NAMES, *(STORE_FRAMES if "store" in world.parts else ()))
-        self._made: dict[str, pd.DataFrame] = {}
+        self._cache: dict[str, pd.DataFrame] = {}
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         from k8slab.analysis.node_autoscaling import node_frames
@@ -96,11 +96,11 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
 
         if name not in self._names:
             raise UnknownName("frame", name, self._names)
-        if name not in self._made:
+        if name not in self._cache:
             if name in TABLES:
-                self._made[name] = run_frames.table_frame(self._world, name)
+                self._cache[name] = run_frames.table_frame(self._world, name)
             else:
-                make: Any = {
+                build: Any = {
                     "autoscaling": run_frames.autoscaling_frame,
                     "pods": run_frames.pods_frame,
                     "nodes": run_frames.nodes_frame,
@@ -114,8 +114,8 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
                     "commits": store_frames.commits_frame,
                     "leaderless": store_frames.leaderless_frame,
                 }[name]
-                self._made[name] = make(self._world, self._history)
-        return self._made[name]
+                self._cache[name] = build(self._world, self._history)
+        return self._cache[name]
 
     def __getattr__(self, name: str) -> pd.DataFrame:
         if name in self.__dict__.get("_names", ()):
@@ -173,7 +173,7 @@ class Run:
         self.seconds = seconds
         self.interrupted = interrupted
         self._world = world
-        resizes = Resizes.told(world.sink, world.state.schema)
+        resizes = Resizes.from_events(world.sink, world.state.schema)
         self._history = History(world.state, self.until_ns, world.cluster.states, resizes)
         self.frames = RunFrames(world, self._history)
 
@@ -212,7 +212,7 @@ class Run:
           StatefulSets.
         - `NAME_told`: the number of rows in the frame NAME.
         """
-        metrics = {**self._pod_metrics(), **self._wait_metrics(), **self._cluster_metrics(), **self._told_metrics()}
+        metrics = {**self._pod_metrics(), **self._wait_metrics(), **self._cluster_metrics(), **self._event_metrics()}
         if self.simulation.store is None:
             return metrics
         from k8slab.analysis.raft.store_frames import store_metrics
@@ -221,38 +221,38 @@ class Run:
 
     def _pod_metrics(self) -> Metrics:
         history = self._history
-        came = history.arrived_ns < NEVER
+        arrived = history.arrived_ns < NEVER
         return {
-            "pods_arrived": (int(came.sum()), "count"),
+            "pods_arrived": (int(arrived.sum()), "count"),
             "pods_placed": (int((history.bound_ns < NEVER).sum()), "count"),
             "pods_ended": (int((history.ended_ns < NEVER).sum()), "count"),
-            "pods_never_placed": (int((came & (history.bound_ns == NEVER)).sum()), "count"),
+            "pods_never_placed": (int((arrived & (history.bound_ns == NEVER)).sum()), "count"),
             "restarts": (int(history.restarts.sum()), "count"),
-            "pods_evicted": (sum(self._rows("healing", "action", one) for one in ("evict", "preempt")), "count"),
+            "pods_evicted": (sum(self._count_events("healing", "action", action) for action in ("evict", "preempt")), "count"),
             "attempts": (self._world.scheduler.attempts, "count"),
         }
 
     def _wait_metrics(self) -> Metrics:
         history = self._history
-        waited = history.pending_ns[history.arrived_ns < NEVER] / SECOND_NS
-        at = {"mean": waited.mean() if len(waited) else np.nan}
-        at |= {f"p{q}": np.percentile(waited, q) if len(waited) else np.nan for q in (50, 95, 99)}
-        at["max"] = waited.max() if len(waited) else np.nan
-        return {f"pending_{name}": (float(value), "s") for name, value in at.items()}
+        wait_s = history.pending_ns[history.arrived_ns < NEVER] / SECOND_NS
+        statistics = {"mean": wait_s.mean() if len(wait_s) else np.nan}
+        statistics |= {f"p{q}": np.percentile(wait_s, q) if len(wait_s) else np.nan for q in (50, 95, 99)}
+        statistics["max"] = wait_s.max() if len(wait_s) else np.nan
+        return {f"pending_{name}": (float(value), "s") for name, value in statistics.items()}
 
     def _cluster_metrics(self) -> Metrics:
         from k8slab.analysis.runtime.health_frames import unavailable_percent
 
         history, state = self._history, self._world.state
-        whole = np.array([0, max(self.until_ns, 1)])
+        edges = np.array([0, max(self.until_ns, 1)])
         metrics: Metrics = {
-            "running_mean": (float(history.running.means(whole)[0]), "pods"),
-            "waiting_mean": (float(history.pending.means(whole)[0]), "pods"),
-            "nodes_ready_mean": (float(history.ready_nodes.means(whole)[0]), "nodes"),
+            "running_mean": (float(history.running.means(edges)[0]), "pods"),
+            "waiting_mean": (float(history.pending.means(edges)[0]), "pods"),
+            "nodes_ready_mean": (float(history.ready_nodes.means(edges)[0]), "nodes"),
         }
         metrics["pods_requeued"] = (int(history.evictions.sum()), "count")
         if self.simulation.namespaces:
-            metrics["pods_refused"] = (self._rows("events", "event", "FailedCreate"), "count")
+            metrics["pods_refused"] = (self._count_events("events", "event", "FailedCreate"), "count")
         shares = self.frames.utilization.mean(numeric_only=True)
         for name in shares.index:
             if name.endswith("_percent"):
@@ -261,18 +261,18 @@ class Run:
         unavailable = unavailable_percent(self.simulation.parts, self._world)
         return metrics if unavailable is None else {**metrics, "unavailable_mean": (unavailable, "percent")}
 
-    def _rows(self, table: str, column: str, value: str) -> int:
+    def _count_events(self, table: str, column: str, value: str) -> int:
         """Count the rows of an event table that have this value in this column."""
         return int((self._world.sink.columns(table)[column] == value).sum()) if self._world.sink.count(table) else 0
 
-    def _told_metrics(self) -> Metrics:
+    def _event_metrics(self) -> Metrics:
         from k8slab.analysis.node_autoscaling.node_frames import node_metrics
         from k8slab.analysis.runtime.descheduling_frames import descheduling_metrics
 
-        told: Metrics = {f"{table}_told": (self._world.sink.count(table), "count") for table in TABLES}
+        counts: Metrics = {f"{table}_told": (self._world.sink.count(table), "count") for table in TABLES}
         # Faults are drawn in advance. The frame omits those whose node had already been removed.
-        told["faults_told"] = (len(self.frames.faults), "count")
-        return {**node_metrics(self._world, self.until_ns), **descheduling_metrics(self._world), **told}
+        counts["faults_told"] = (len(self.frames.faults), "count")
+        return {**node_metrics(self._world, self.until_ns), **descheduling_metrics(self._world), **counts}
 
     # -- Counterfactuals -----------------------------------------------------------------
 
@@ -309,9 +309,9 @@ class Run:
         Interrupted
             After Ctrl-C. Its `partial` attribute holds the completed pairs.
         """
-        from k8slab.experiments.runtime.counterfactual import lived_otherwise
+        from k8slab.experiments.runtime.counterfactual import run_counterfactual
 
-        return lived_otherwise(self, self.simulation.replaced(policy=policy, **changes), seeds, workers, progress)
+        return run_counterfactual(self, self.simulation.replaced(policy=policy, **changes), seeds, workers, progress)
 
     # -- Presentation and output -----------------------------------------------------------
 
@@ -339,14 +339,14 @@ class Run:
         """
         from k8slab.application.health.healing_events import healing_event
 
-        state, told = self._world.state, self._world.sink.columns("healing")
-        names = {"pod": (told["pod_row"], state.pod_name), "node": (told["node_row"], state.node_name)}
-        count = len(told["time_ns"])
+        state, table = self._world.state, self._world.sink.columns("healing")
+        names = {"pod": (table["pod_row"], state.pod_name), "node": (table["node_row"], state.node_name)}
+        count = len(table["time_ns"])
         first = 0 if limit is None else max(0, count - limit)
         events = []
         for k in range(first, count):
-            row = {name: column[k] for name, column in told.items()}
-            row |= {what: name(int(rows[k])) if rows[k] >= 0 else "" for what, (rows, name) in names.items()}
+            row = {name: column[k] for name, column in table.items()}
+            row |= {kind: name(int(rows[k])) if rows[k] >= 0 else "" for kind, (rows, name) in names.items()}
             events.append(healing_event(f"healing-{k + 1}", row))
         return events
 
@@ -359,30 +359,30 @@ class Run:
             The pod counts, wait times and CPU utilization, and any admission rejections.
         """
         value = {name: number for name, (number, _) in self.metrics.items()}
-        cut = " before the run was interrupted" if self.interrupted else ""
+        interruption = " before the run was interrupted" if self.interrupted else ""
         if not value["pods_arrived"]:
-            return f"No pods arrived in {format_duration(self.until_ns)}{cut}.{self._refused()}"
-        p95, p99 = (shown(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
-        waited = f"The p95 wait time was {p95}, and the p99 wait time was {p99}"
+            return f"No pods arrived in {format_duration(self.until_ns)}{interruption}.{self._rejection_summary()}"
+        p95, p99 = (format_metric(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
+        wait_text = f"The p95 wait time was {p95}, and the p99 wait time was {p99}"
         if not value["pending_max"] > 0 and not value["pods_never_placed"]:
-            waited = "Every pod was scheduled on arrival"
+            wait_text = "Every pod was scheduled on arrival"
         unscheduled = int(value["pods_never_placed"])
-        never = f" {counted(unscheduled, 'pod')} {'was' if unscheduled == 1 else 'were'} never scheduled."
+        unscheduled_text = f" {counted(unscheduled, 'pod')} {'was' if unscheduled == 1 else 'were'} never scheduled."
         usage = "No node was ready."
         if np.isfinite(value["cpu_requested_mean"]):
-            requested, used = (shown(value[f"cpu_{name}_mean"], "percent") for name in ("requested", "used"))
+            requested, used = (format_metric(value[f"cpu_{name}_mean"], "percent") for name in ("requested", "used"))
             usage = f"Pods requested {requested} of the allocatable CPU of ready nodes and used {used}."
         running = f"{value['running_mean']:,.0f}"
         return (
-            f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{cut}; "
+            f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{interruption}; "
             f"{running} {'was' if running == '1' else 'were'} running on average. "
-            f"{waited}.{never if unscheduled else ''} {usage}{self._refused()}"
+            f"{wait_text}.{unscheduled_text if unscheduled else ''} {usage}{self._rejection_summary()}"
         )
 
-    def _refused(self) -> str:
+    def _rejection_summary(self) -> str:
         """Describe the admission rejections and their most frequent reason; empty if there were none."""
-        told = self.frames.events
-        reasons = told.loc[told["event"] == "FailedCreate", "detail"].value_counts()
+        events = self.frames.events
+        reasons = events.loc[events["event"] == "FailedCreate", "detail"].value_counts()
         if not len(reasons):
             return ""
         others = f" (the most frequent of {len(reasons):,} reasons)" if len(reasons) > 1 else ""
@@ -405,10 +405,10 @@ class Run:
     @property
     def notices(self) -> tuple[Notice, ...]:
         """The parts of the input that were skipped, changed or are not modeled, each listed once."""
-        setup = self.simulation
-        inputs = [setup.cluster, *setup.parts, *(getattr(part, "pods", None) for part in setup.parts)]
-        found = [notice for source in inputs for notice in getattr(source, "notices", ())]
-        return tuple(dict.fromkeys([*found, *missing_profile_notices(setup.policy, pods_by_scheduler(setup.parts))]))
+        simulation = self.simulation
+        inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
+        notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
+        return tuple(dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))]))
 
     def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
         """Write the report as a self-contained HTML file.
@@ -513,22 +513,22 @@ class Run:
 
     def __repr__(self) -> str:
         metrics = self.metrics
-        cut = ", interrupted" if self.interrupted else ""
+        interruption = ", interrupted" if self.interrupted else ""
         return (
             f"<Run {self.simulation.policy.name}: {format_duration(self.until_ns)} of {self.nodes_text()}, "
-            f"{int(metrics['pods_arrived'][0]):,} pods arrived{cut}>"
+            f"{int(metrics['pods_arrived'][0]):,} pods arrived{interruption}>"
         )
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(named(name))}</td><td>{shown(value, unit)}</td></tr>"
+            f"<tr><td style='text-align:left'>{escape(metric_label(name))}</td><td>{format_metric(value, unit)}</td></tr>"
             for name, (value, unit) in self.metrics.items()
             if not name.endswith("_told") or value
         )
-        cut = "; it was interrupted" if self.interrupted else ""
+        interruption = "; it was interrupted" if self.interrupted else ""
         return (
             f"<p><b>{escape(self.simulation.policy.name)}</b>: {format_duration(self.until_ns)} of "
-            f"{self.nodes_text()} in {self.seconds:,.1f} s (seed {self.simulation.seed}){cut}</p>"
+            f"{self.nodes_text()} in {self.seconds:,.1f} s (seed {self.simulation.seed}){interruption}</p>"
             f"<table>{rows}</table>"
         )
 

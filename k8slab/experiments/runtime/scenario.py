@@ -19,7 +19,7 @@ from k8slab.domain.api_parsing import describe
 from k8slab.domain.columns import Codes
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
-from k8slab.experiments.runtime.scenario_health import FAULTS, check_faults, health_of
+from k8slab.experiments.runtime.scenario_health import FAULTS, check_faults, read_health
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
@@ -49,7 +49,7 @@ AUTOSCALERS: Final[dict[str, str]] = {
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
-TOP: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
+TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store")  # fmt: skip
 
 
@@ -100,7 +100,7 @@ def load_scenario(path: str | Path, **overrides: Any) -> Scenario:
 
 def parse_scenario(text: str, source: str = "scenario", *, folder: Path | None = None, **overrides: Any) -> Scenario:
     """Parse a scenario from TOML text. See `load_scenario`."""
-    return scenario_of(parse_toml(text, source), source, folder=folder, **overrides)
+    return build_scenario(parse_toml(text, source), source, folder=folder, **overrides)
 
 
 def example_scenario() -> str:
@@ -108,7 +108,7 @@ def example_scenario() -> str:
     return resources.files(__package__).joinpath("example_scenario.toml").read_text(encoding="utf-8")
 
 
-def scenario_of(
+def build_scenario(
     table: Table,
     source: str = "scenario",
     *,
@@ -119,7 +119,7 @@ def scenario_of(
     """Build a scenario from a parsed TOML table. Relative paths are resolved against `folder`."""
     reader = _Reader(source, Path() if folder is None else folder)
     settings = {**table, **{key: value for key, value in overrides.items() if value is not None}}
-    reader.known_keys(settings, TOP, source)
+    reader.check_keys(settings, TOP_LEVEL_KEYS, source)
     # A path in the scenario is relative to the scenario; an override is relative to the working directory.
     base = reader.folder if overrides.get("policy") is None else Path()
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base)
@@ -130,8 +130,8 @@ def scenario_of(
         raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")
     until = settings.get("until", "1d")
     reader.checked("until", duration_ns, until, "", least_ns=1)
-    faults = reader.named(settings, "fault", FAULTS)
-    autoscalers = reader.named(settings, "autoscaler", AUTOSCALERS)
+    faults = reader.build_by_kind(settings, "fault", FAULTS)
+    autoscalers = reader.build_by_kind(settings, "autoscaler", AUTOSCALERS)
     check_faults(reader, settings, faults, cluster, autoscalers)
     namespaces = reader.namespaces(settings)
     classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
@@ -140,7 +140,7 @@ def scenario_of(
         "", Simulation, cluster, parts,
         autoscalers=autoscalers,
         faults=faults,
-        health=health_of(reader, settings, cluster, parts),
+        health=read_health(reader, settings, cluster, parts),
         store=reader.build(Store, settings["store"], "[store]") if "store" in settings else None,
         policy=chosen,
         namespaces=namespaces,
@@ -188,48 +188,48 @@ class _Reader:
         Without [cluster], the cluster consists of the initial nodes of the node autoscalers.
         """
         if "cluster" not in settings:
-            return self.started_cluster(settings)
+            return self.initial_cluster(settings)
         table = self.table(settings["cluster"], "[cluster]")
         if "file" in table:
-            self.known_keys(table, ("file",), "[cluster]")
+            self.check_keys(table, ("file",), "[cluster]")
             return self.paths(table["file"], "[cluster] file")
         if "groups" in table:
-            self.known_keys(table, ("groups", "catalogue"), "[cluster]")
+            self.check_keys(table, ("groups", "catalogue"), "[cluster]")
             return self.group_cluster(table)
         if "node_pools" in table:
-            self.known_keys(table, ("node_pools", "catalogue"), "[cluster]")
+            self.check_keys(table, ("node_pools", "catalogue"), "[cluster]")
             return self.pool_cluster(table)
-        self.known_keys(table, ("nodes", "zones", "seed"), "[cluster]")
+        self.check_keys(table, ("nodes", "zones", "seed"), "[cluster]")
         if "nodes" not in table:
-            wanted = 'expected nodes = 100 or file = "nodes.csv"'
-            raise InputError(f"{self.source}, [cluster]: no nodes are specified; {wanted}")
+            hint = 'expected nodes = 100 or file = "nodes.csv"'
+            raise InputError(f"{self.source}, [cluster]: no nodes are specified; {hint}")
         if table == {"nodes": 0} and "autoscaler" in settings:
-            schema = self.started_cluster(settings).schema
+            schema = self.initial_cluster(settings).schema
             return Cluster.of([], np.zeros((len(schema), 0), dtype=np.int64), schema)
-        made: Cluster = self.checked("[cluster]", Cluster.synthetic, **table)
-        return made
+        result: Cluster = self.checked("[cluster]", Cluster.synthetic, **table)
+        return result
 
-    def started_cluster(self, settings: Table) -> Cluster:
+    def initial_cluster(self, settings: Table) -> Cluster:
         """Return the initial nodes of the [[autoscaler]] tables of kind cluster or karpenter."""
         from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
-        autoscalers = self.named(settings, "autoscaler", AUTOSCALERS)
-        groups = [group for one in autoscalers for group in getattr(one, "groups", ())]
+        autoscalers = self.build_by_kind(settings, "autoscaler", AUTOSCALERS)
+        groups = [group for item in autoscalers for group in getattr(item, "groups", ())]
         if not groups:
             raise InputError(f'{self.source}: [cluster] is missing. Add it with nodes = 100 or file = "nodes.csv"')
-        made: Cluster = self.checked("initial nodes of the autoscalers ([cluster] is missing)", cluster_of, groups)
-        return made
+        result: Cluster = self.checked("initial nodes of the autoscalers ([cluster] is missing)", cluster_of, groups)
+        return result
 
     def group_cluster(self, table: Table) -> Cluster:
         """Read [cluster] groups = [{name = "web", instance_type = "general-4", initial = 3}] and `catalogue`."""
-        from k8slab.simulation.node_autoscaling.cluster_autoscaler import groups_of
+        from k8slab.simulation.node_autoscaling.cluster_autoscaler import parse_groups
         from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 
         catalogue = table.get("catalogue")
         path = None if catalogue is None else str(self.folder / str(catalogue))
-        groups = self.checked("[cluster] groups", groups_of, table["groups"], path, "[cluster]")
-        made: Cluster = self.checked("[cluster] groups", cluster_of, groups)
-        return made
+        groups = self.checked("[cluster] groups", parse_groups, table["groups"], path, "[cluster]")
+        result: Cluster = self.checked("[cluster] groups", cluster_of, groups)
+        return result
 
     def pool_cluster(self, table: Table) -> Cluster:
         """Read Karpenter node pools: [cluster] node_pools = [{name = "web", initial = {general-4 = 3}}]."""
@@ -237,51 +237,51 @@ class _Reader:
         from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 
         catalogue = {"catalogue": str(self.folder / str(table["catalogue"]))} if "catalogue" in table else {}
-        found = self.build(Karpenter, {**table, **catalogue}, "[cluster]")
-        made: Cluster = self.checked("[cluster] node_pools", cluster_of, found.groups)
-        return made
+        karpenter = self.build(Karpenter, {**table, **catalogue}, "[cluster]")
+        result: Cluster = self.checked("[cluster] node_pools", cluster_of, karpenter.groups)
+        return result
 
     def parts(self, settings: Table, cluster: Cluster) -> list[Any]:
         """Return the streams and workloads, in that order."""
-        found: list[Any] = []
+        results: list[Any] = []
         for table, where in self.tables(settings, "stream"):
-            found.append(self.stream(table, where, cluster))
+            results.append(self.stream(table, where, cluster))
         for key, kind in WORKLOADS.items():
             for table, where in self.tables(settings, key):
-                found += self.workloads(kind, table, where)
-        return found
+                results += self.workloads(kind, table, where)
+        return results
 
     def trace(self, table: Table, where: str) -> Workload:
         """Read a [[trace]]: file = "pods.csv" with arrival_ns and duration_ns, or swf = "log.swf"."""
-        self.known_keys(table, ("file", "swf", "cores_per_pod"), where)
+        self.check_keys(table, ("file", "swf", "cores_per_pod"), where)
         if ("file" in table) == ("swf" in table):
             raise InputError(f"{self.source}, {where}: expected exactly one of the keys file and swf")
         if "file" in table:
-            self.known_keys(table, ("file",), where)
+            self.check_keys(table, ("file",), where)
             return self.workload_file(table["file"], f"{where} file")
         from k8slab.datasets.swf import swf
 
         options = {key: value for key, value in table.items() if key != "swf"}
-        made: Workload = self.checked(f"{where} swf", swf, self.folder / str(table["swf"]), **options)
-        return made
+        result: Workload = self.checked(f"{where} swf", swf, self.folder / str(table["swf"]), **options)
+        return result
 
     def stream(self, table: Table, where: str, cluster: Cluster) -> PodStream:
         """Read a [[stream]]. Its `pods` table has `requests`, `classes` (random sizes) or `file`."""
-        made: PodStream = self.build(
+        result: PodStream = self.build(
             PodStream, table, where,
             pods=partial(self.shapes, cluster=cluster),
             arrivals=self.arrivals,
             lifetimes=self.distribution,
             usage=partial(self.build, Usage),
         )  # fmt: skip
-        return made
+        return result
 
     def arrivals(self, value: Any, where: str) -> Any:
         """Read an arrival process: {kind = "poisson", every = "5s"}, or kind "replay" with `file` or `swf`."""
         table = self.table(value, where)
         if table.get("kind") != "replay":
             return self.kind(table, where, kinds={**ARRIVALS, "replay": Replay})
-        trace = self.trace({key: given for key, given in table.items() if key != "kind"}, where)
+        trace = self.trace({key: raw for key, raw in table.items() if key != "kind"}, where)
         if trace.arrival_ns is None:
             raise InputError(f"{self.source}, {where}: {table.get('file')!r} has no arrival_ns column to replay")
         return Replay(trace.arrival_ns)
@@ -292,75 +292,75 @@ class _Reader:
         check_integer(count, f"{self.source}, {where}: count", 1)
         WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
         rest = {key: value for key, value in table.items() if key != "count"}
-        makers: dict[str, Any] = {"usage": partial(self.build, Usage)}
+        converters: dict[str, Any] = {"usage": partial(self.build, Usage)}
         if kind is Deployment:
-            makers["load"] = partial(self.build, Load)
+            converters["load"] = partial(self.build, Load)
         if kind is Job:
-            makers["durations"] = self.distribution
-        made = self.build(kind, rest, where, extra=("count",), **makers)
+            converters["durations"] = self.distribution
+        workload = self.build(kind, rest, where, extra=("count",), **converters)
         if "count" not in table:
-            return [made]
-        PODS.check(count * initial_pods(made, nodes=1), f"{self.source}, {where}, count")
-        return [self.build(kind, {**rest, "name": f"{made.name}-{n}"}, where, **makers) for n in range(count)]
+            return [workload]
+        PODS.check(count * initial_pods(workload, nodes=1), f"{self.source}, {where}, count")
+        return [self.build(kind, {**rest, "name": f"{workload.name}-{n}"}, where, **converters) for n in range(count)]
 
     def shapes(self, value: Any, where: str, cluster: Cluster) -> Workload:
         """Read the pod templates that a stream draws from."""
         table = self.table(value, where)
         if "file" in table:
-            self.known_keys(table, ("file",), where)
+            self.check_keys(table, ("file",), where)
             return self.workload_file(table["file"], f"{where} file")
         if "requests" in table:
-            self.known_keys(table, ("requests", "priority", "tolerations", "namespace", "labels", "spec"), where)
+            self.check_keys(table, ("requests", "priority", "tolerations", "namespace", "labels", "spec"), where)
             # A temporary Deployment validates the keys, so that streams and workloads follow the same rules.
-            like = self.build(Deployment, {**table, "name": "pods"}, where)
-            schema = ResourceSchema.of(like.requests)
-            vector = schema.vector({"pods": 1, **{name: amount(name, value) for name, value in like.requests.items()}})
-            tolerated = parse_tolerations(",".join(like.tolerations))
+            template = self.build(Deployment, {**table, "name": "pods"}, where)
+            schema = ResourceSchema.of(template.requests)
+            vector = schema.vector({"pods": 1, **{name: amount(name, value) for name, value in template.requests.items()}})
+            tolerated = parse_tolerations(",".join(template.tolerations))
             return Workload.of(
-                ["shape"], vector[None], schema, priority=[like.priority],
-                namespaces=Codes.constant(like.namespace, 1), tolerations=Codes.constant(tolerated, 1),
-                labels={key: Codes.constant(value, 1) for key, value in like.pod_labels().items()},
-                specs=Codes.constant(like.pod_spec(), 1) if like.spec else None,
+                ["shape"], vector[None], schema, priority=[template.priority],
+                namespaces=Codes.constant(template.namespace, 1), tolerations=Codes.constant(tolerated, 1),
+                labels={key: Codes.constant(value, 1) for key, value in template.pod_labels().items()},
+                specs=Codes.constant(template.pod_spec(), 1) if template.spec else None,
             )  # fmt: skip
-        self.known_keys(table, ("classes", "pods", "seed"), where)
+        self.check_keys(table, ("classes", "pods", "seed"), where)
         # Without initial nodes, the pods are sized for a synthetic cluster.
         sizes = {"pods": 10 * len(cluster) or 100, "classes": 20, "seed": 0, **table}
-        made: Workload = self.checked(where, Workload.synthetic, **sizes, cluster=cluster or None)
-        return made
+        result: Workload = self.checked(where, Workload.synthetic, **sizes, cluster=cluster or None)
+        return result
 
     def distribution(self, value: Any, where: str) -> Any:
         """Read a fixed duration, or a distribution such as {kind = "exponential", mean = "1h"}."""
         return self.kind(value, where, kinds=DISTRIBUTIONS) if isinstance(value, dict) else value
 
-    def named(self, settings: Table, key: str, kinds: Mapping[str, str]) -> list[Any]:
+    def build_by_kind(self, settings: Table, key: str, kinds: Mapping[str, str]) -> list[Any]:
         """Read the [[autoscaler]] or [[fault]] tables, importing the class of each kind on demand."""
-        found = []
+        results = []
         for table, where in self.tables(settings, key):
             name = self.kind_name(table, where, kinds)
             module, _, attribute = kinds[name].partition(":")
-            made = getattr(import_module(module), attribute)
-            given = {k: v for k, v in table.items() if k != "kind"}
-            if isinstance(given.get("catalogue"), str):
-                given["catalogue"] = str(self.folder / given["catalogue"])
+            cls = getattr(import_module(module), attribute)
+            arguments = {k: v for k, v in table.items() if k != "kind"}
+            if isinstance(arguments.get("catalogue"), str):
+                arguments["catalogue"] = str(self.folder / arguments["catalogue"])
             if name == "horizontal":
-                given = self.checked(where, autoscaler_arguments, given)
-            found.append(self.build(made, given, where, extra=("kind",)))
-        return found
+                arguments = self.checked(where, autoscaler_arguments, arguments)
+            results.append(self.build(cls, arguments, where, extra=("kind",)))
+        return results
 
     def namespaces(self, settings: Table) -> list[Namespace]:
         """Read the [[namespace]] tables, with their `quotas` and `limits`."""
         return [
             self.build(
-                Namespace, table, where, quotas=partial(self.each, Quota), limits=partial(self.each, LimitRange)
+                Namespace, table, where, quotas=partial(self.build_each, Quota), limits=partial(self.build_each, LimitRange)
             )
             for table, where in self.tables(settings, "namespace")
         ]
 
-    def each(self, kind: type, value: Any, where: str) -> list[Any]:
+    def build_each(self, kind: type, value: Any, where: str) -> list[Any]:
         """Build one object per table of a list."""
         if not isinstance(value, list):
             raise InputError(f"{self.source}, {where}: {describe(value)} is not a list of tables; expected [{{ ... }}]")
-        return [self.build(kind, one, f"{where} {number}") for number, one in enumerate(value, start=1)]
+        return [self.build(kind, item, f"{where} {number}") for number, item in enumerate(value, start=1)]
 
     # -- Single values -------------------------------------------------------------------
 
@@ -379,19 +379,19 @@ class _Reader:
         return str(name)
 
     def build(
-        self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (), **makers: Callable[[Any, str], Any]
+        self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (), **converters: Callable[[Any, str], Any]
     ) -> Any:
         """Build a dataclass from the keys of a table. `converters` maps keys to functions that parse their values."""
         assert is_dataclass(kind), f"{kind} has no fields to read"
         table = self.table(value, where)
-        known = {one.name: one for one in fields(kind) if one.init}
-        self.known_keys(table, (*known, *extra), where)
-        missing = [name for name, one in known.items() if _is_required(one) and name not in table]
+        known = {item.name: item for item in fields(kind) if item.init}
+        self.check_keys(table, (*known, *extra), where)
+        missing = [name for name, item in known.items() if _is_required(item) and name not in table]
         if missing:
             raise InputError(f"{self.source}, {where}: {missing[0]} is missing. Add {', '.join(missing)}")
         arguments = {
-            key: makers[key](given, f"{where}, {key}") if key in makers else _plain(given)
-            for key, given in table.items()
+            key: converters[key](raw, f"{where}, {key}") if key in converters else _lists_to_tuples(raw)
+            for key, raw in table.items()
         }
         return self.checked(where, kind, **arguments)
 
@@ -404,8 +404,8 @@ class _Reader:
 
     def workload_file(self, names: Any, where: str) -> Workload:
         """Read pods from files, independently of the cluster."""
-        read: Workload = self.checked(where, read_workload, self.paths(names, where), self.schedulers)
-        return read
+        workload: Workload = self.checked(where, read_workload, self.paths(names, where), self.schedulers)
+        return workload
 
     def table(self, value: Any, where: str) -> Table:
         if not isinstance(value, dict):
@@ -417,22 +417,22 @@ class _Reader:
         listed = settings.get(key, [])
         if not isinstance(listed, list):
             raise InputError(f"{self.source}: {key} is not a list of tables; expected [[{key}]]")
-        found = []
+        results = []
         for number, table in enumerate(listed, start=1):
             name = table.get("name") if isinstance(table, dict) else None
             where = f"[[{key}]] {name!r}" if name else f"[[{key}]] {number}"
-            found.append((self.table(table, where), where))
-        return found
+            results.append((self.table(table, where), where))
+        return results
 
-    def known_keys(self, table: Table, known: tuple[str, ...], where: str) -> None:
+    def check_keys(self, table: Table, known: tuple[str, ...], where: str) -> None:
         for key in table:
             if key not in known:
                 self.fail(where if where != self.source else "", UnknownName("key", key, known))
 
-    def checked(self, where: str, make: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    def checked(self, where: str, function: Callable[..., Any], *arguments: Any, **keywords: Any) -> Any:
         """Call a function, and add the location to its errors."""
         try:
-            return make(*arguments, **named)
+            return function(*arguments, **keywords)
         except K8slabError as error:
             self.fail(where, error)
         except (TypeError, ValueError, OverflowError) as error:
@@ -442,16 +442,16 @@ class _Reader:
         raise InputError(f"{self.source}{', ' + where if where else ''}: {error}") from error
 
 
-def _policy(given: Any, folder: Path) -> Policy:
-    if isinstance(given, Policy | Path):
-        return as_policy(given)
-    return as_policy(folder / given) if isinstance(given, str) and is_policy_file(given, folder) else policy(str(given))
+def _policy(raw: Any, folder: Path) -> Policy:
+    if isinstance(raw, Policy | Path):
+        return as_policy(raw)
+    return as_policy(folder / raw) if isinstance(raw, str) and is_policy_file(raw, folder) else policy(str(raw))
 
 
-def _is_required(one: Any) -> bool:
-    return one.default is MISSING and one.default_factory is MISSING
+def _is_required(field: Any) -> bool:
+    return field.default is MISSING and field.default_factory is MISSING
 
 
-def _plain(value: Any) -> Any:
+def _lists_to_tuples(value: Any) -> Any:
     """Convert TOML lists to tuples, recursively, so that the values are immutable."""
-    return tuple(_plain(one) for one in value) if isinstance(value, list) else value
+    return tuple(_lists_to_tuples(item) for item in value) if isinstance(value, list) else value

@@ -29,13 +29,13 @@ Table = Mapping[str, Any]
 FAULTS: Final = {kind: f"{fault.__module__}:{fault.__name__}" for kind, fault in KINDS.items()}
 DETECTORS: Final[dict[str, type]] = {"lease": LeaseMonitor, "timeout": FixedTimeout, "phi": PhiAccrual}
 # The scalar keys of [health]. Detectors, budgets, drains and probes have their own tables.
-_PLAIN_KEYS: Final = tuple(
+_SCALAR_KEYS: Final = tuple(
     one.name for one in fields(Health) if one.name not in ("detector", "compare", "budgets", "drains", "probes")
 )
-_TIMES: Final = "_ns"
+_TIME_SUFFIX: Final = "_ns"
 
 
-def health_of(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequence[Any]) -> Health | None:
+def read_health(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequence[Any]) -> Health | None:
     """Read [health] with its detector, compare and probes tables, and [[budget]] and [[drain]].
 
     Returns None if the scenario has none of them, in which case the Kubernetes defaults apply.
@@ -43,21 +43,21 @@ def health_of(reader: _Reader, settings: Table, cluster: Cluster, parts: Sequenc
     if not {"health", "budget", "drain"} & settings.keys():
         return None
     table = reader.table(settings.get("health", {}), "[health]")
-    reader.known_keys(table, (*_PLAIN_KEYS, "detector", "compare", "probes"), "[health]")
-    arguments: dict[str, Any] = {key: table[key] for key in _PLAIN_KEYS if key in table}
+    reader.check_keys(table, (*_SCALAR_KEYS, "detector", "compare", "probes"), "[health]")
+    arguments: dict[str, Any] = {key: table[key] for key in _SCALAR_KEYS if key in table}
     if "detector" in table:
         arguments["detector"] = _detector(reader, table["detector"], "[health.detector]")
     compare = reader.table(table.get("compare", {}), "[health.compare]")
     probes = reader.table(table.get("probes", {}), "[health.probes]")
     names = [part.name for part in parts if isinstance(part, Deployment | StatefulSet | Job | DaemonSet)]
-    arguments["compare"] = {name: _detector(reader, one, f"[health.compare.{name}]") for name, one in compare.items()}
-    arguments["probes"] = {name: _probes(reader, one, f"[health.probes.{name}]") for name, one in probes.items()}
+    arguments["compare"] = {name: _detector(reader, item, f"[health.compare.{name}]") for name, item in compare.items()}
+    arguments["probes"] = {name: _probes(reader, item, f"[health.probes.{name}]") for name, item in probes.items()}
     for name in probes:
-        _is_there(reader, f"[health.probes.{name}]", "workload", name, names)
+        _check_name(reader, f"[health.probes.{name}]", "workload", name, names)
     arguments["budgets"] = tuple(_budgets(reader, settings, names))
     arguments["drains"] = tuple(_drains(reader, settings, cluster))
-    made: Health = reader.checked("[health]", Health, **arguments)
-    return made
+    result: Health = reader.checked("[health]", Health, **arguments)
+    return result
 
 
 def check_faults(
@@ -70,25 +70,25 @@ def check_faults(
 
 
 def _budgets(reader: _Reader, settings: Table, names: Sequence[str]) -> list[DisruptionBudget]:
-    found = []
+    results = []
     for table, where in reader.tables(settings, "budget"):
         budget: DisruptionBudget = reader.build(DisruptionBudget, table, where)
         if budget.workload:
-            _is_there(reader, f"{where}, workload", "workload", budget.workload, names)
-        found.append(budget)
-    return found
+            _check_name(reader, f"{where}, workload", "workload", budget.workload, names)
+        results.append(budget)
+    return results
 
 
 def _drains(reader: _Reader, settings: Table, cluster: Cluster) -> list[Drain]:
-    found = []
+    results = []
     for table, where in reader.tables(settings, "drain"):
         drain: Drain = reader.build(Drain, table, where)
-        _is_there(reader, f"{where}, node", "node", drain.node, list(cluster.names))
-        found.append(drain)
-    return found
+        _check_name(reader, f"{where}, node", "node", drain.node, list(cluster.names))
+        results.append(drain)
+    return results
 
 
-def _is_there(reader: _Reader, where: str, kind: str, name: str, known: Sequence[str]) -> None:
+def _check_name(reader: _Reader, where: str, kind: str, name: str, known: Sequence[str]) -> None:
     if name not in known:
         reader.fail(where, UnknownName(kind, name, known))
 
@@ -97,29 +97,29 @@ def _detector(reader: _Reader, value: Any, where: str) -> FailureDetector:
     """Read a detector such as {kind = "phi", threshold = 8}. Time fields omit `_ns` and take values like "50s"."""
     table = reader.table(value, where)
     kind = DETECTORS[reader.kind_name(table, where, DETECTORS)]
-    known = {one.name.removesuffix(_TIMES): one.name for one in fields(kind)}
-    reader.known_keys(table, ("kind", *known), where)
+    known = {item.name.removesuffix(_TIME_SUFFIX): item.name for item in fields(kind)}
+    reader.check_keys(table, ("kind", *known), where)
     arguments = {
-        known[key]: reader.checked(where, duration_ns, given, key) if known[key].endswith(_TIMES) else given
-        for key, given in table.items()
+        known[key]: reader.checked(where, duration_ns, raw, key) if known[key].endswith(_TIME_SUFFIX) else raw
+        for key, raw in table.items()
         if key != "kind"
     }
-    made: FailureDetector = reader.checked(where, kind, **arguments)
-    return made
+    result: FailureDetector = reader.checked(where, kind, **arguments)
+    return result
 
 
 def _probes(reader: _Reader, value: Any, where: str) -> Probes:
     """Read the liveness, readiness and startup tables, and `timeout_seconds` and `latency_seconds`."""
     table = reader.table(value, where)
-    reader.known_keys(table, tuple(one.name for one in fields(Probes)), where)
-    keys = tuple(one.name for one in fields(Probe) if one.name != "kind")
+    reader.check_keys(table, tuple(item.name for item in fields(Probes)), where)
+    keys = tuple(item.name for item in fields(Probe) if item.name != "kind")
     arguments: dict[str, Any] = {}
-    for key, given in table.items():
+    for key, raw in table.items():
         if key in (kind.value for kind in ProbeKind):
-            one = reader.table(given, f"{where}, {key}")
-            reader.known_keys(one, keys, f"{where}, {key}")
-            arguments[key] = reader.checked(f"{where}, {key}", Probe, ProbeKind(key), **one)
+            item = reader.table(raw, f"{where}, {key}")
+            reader.check_keys(item, keys, f"{where}, {key}")
+            arguments[key] = reader.checked(f"{where}, {key}", Probe, ProbeKind(key), **item)
         else:
-            arguments[key] = given
-    made: Probes = reader.checked(where, Probes, **arguments)
-    return made
+            arguments[key] = raw
+    result: Probes = reader.checked(where, Probes, **arguments)
+    return result

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.domain.api_parsing import listed
+from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, Interrupted, UnknownName
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.specs import Part
 
 # The number of allocations between cyclic garbage collections during a run. Python's default is 700.
-_OBJECTS: Final = 200_000
+_GC_THRESHOLD: Final = 200_000
 Progress = bool | Callable[[int], None]
 
 
@@ -109,17 +109,17 @@ class Simulation:
         if not isinstance(cluster, ClusterType):
             raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster")
         self.cluster = cluster
-        self.parts = _parts_of(workload)
+        self.parts = _workload_parts(workload)
         _check_resources(self.parts, cluster)
-        self.autoscalers = listed(autoscalers, "autoscalers", "autoscalers")
+        self.autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers")
         if launched := launch_labels(self.autoscalers):
             warn_of_missing_labels(self.parts, cluster, launched)
-        self.faults = listed(faults, "faults", "faults")
+        self.faults = expect_list(faults, "faults", "faults")
         self.health = health
         self.store = store
         self.policy = as_policy(policy)
         emit_warnings(missing_profile_notices(self.policy, pods_by_scheduler(self.parts)))
-        self.namespaces = listed(namespaces, "namespaces", "Namespaces")
+        self.namespaces = expect_list(namespaces, "namespaces", "Namespaces")
         if self.namespaces or priority_classes:
             from k8slab.application.admission.namespaces import all_rules
 
@@ -154,25 +154,25 @@ class Simulation:
         from k8slab.experiments.runtime.run import Run
 
         until_ns = duration_ns(until, "until", least_ns=1)
-        world = self._world(until_ns)
-        began = time.perf_counter()
-        shown = progress is not False and not callable(progress)
-        with progress_bar(f"simulating {format_duration(until_ns)}", until_ns, show=shown) as bar, _stoppable() as stop:
-            told = progress if callable(progress) else bar.reach
+        world = self._build_world(until_ns)
+        started = time.perf_counter()
+        show_bar = progress is not False and not callable(progress)
+        with progress_bar(f"simulating {format_duration(until_ns)}", until_ns, show=show_bar) as bar, _interrupt_event() as stop:
+            report_progress = progress if callable(progress) else bar.set_completed
 
-            def each(at_ns: int) -> None:
-                told(at_ns)
+            def on_step(at_ns: int) -> None:
+                report_progress(at_ns)
                 if stop.is_set():
                     raise KeyboardInterrupt
 
             try:
-                with _rarely_collected():
-                    world.calendar.run_until(until_ns, each)
+                with _infrequent_gc():
+                    world.calendar.run_until(until_ns, on_step)
             except KeyboardInterrupt:
-                partial = Run(self, world, time.perf_counter() - began, interrupted=True)
+                partial = Run(self, world, time.perf_counter() - started, interrupted=True)
                 message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(until_ns)}"
                 raise Interrupted(message, partial=partial) from None
-        return Run(self, world, time.perf_counter() - began)
+        return Run(self, world, time.perf_counter() - started)
 
     def check(self) -> None:
         """Validate the inputs without running the simulation.
@@ -182,7 +182,7 @@ class Simulation:
         InputError
             For any error that `run` would raise at startup, such as two workloads with the same name.
         """
-        self._world(1)
+        self._build_world(1)
 
     def replaced(self, **changes: Any) -> Simulation:
         """Return a copy with some arguments replaced.
@@ -202,9 +202,9 @@ class Simulation:
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model,
         }  # fmt: skip
-        given = {name: value for name, value in changes.items() if value is not None}
-        cluster, workload = given.pop("cluster", self.cluster), given.pop("workload", self.parts)
-        return Simulation(cluster, workload, **{**arguments, **given})
+        overrides = {name: value for name, value in changes.items() if value is not None}
+        cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
+        return Simulation(cluster, workload, **{**arguments, **overrides})
 
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs and settings that determine the result.
@@ -217,7 +217,7 @@ class Simulation:
         from k8slab.datasets import Workload
         from k8slab.experiments import manifest
 
-        def told(part: Part) -> Any:
+        def describe_part(part: Part) -> Any:
             if isinstance(part, Workload):
                 return {"workload": part.content_hash(), "pods": len(part), "source": part.source}
             return repr(part)
@@ -227,19 +227,19 @@ class Simulation:
             "cluster": {
                 "sha256": self.cluster.content_hash(), "nodes": len(self.cluster), "source": self.cluster.source,
             },
-            "parts": [told(part) for part in self.parts],
-            "autoscalers": [repr(one) for one in self.autoscalers],
-            "faults": [repr(one) for one in self.faults],
+            "parts": [describe_part(part) for part in self.parts],
+            "autoscalers": [repr(item) for item in self.autoscalers],
+            "faults": [repr(item) for item in self.faults],
             "health": repr(self.health),
             **({} if self.store is None else {"store": repr(self.store)}),
             "policy": self.policy.arguments(),
-            "namespaces": [repr(one) for one in self.namespaces],
+            "namespaces": [repr(item) for item in self.namespaces],
             "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model,
         }  # fmt: skip
 
-    def _world(self, until_ns: int) -> Any:
-        from k8slab.simulation.disruption.evictor import end_those_leaving
+    def _build_world(self, until_ns: int) -> Any:
+        from k8slab.simulation.disruption.evictor import adopt_terminating_pods
         from k8slab.simulation.health.specs import build_health, build_preemption
         from k8slab.simulation.node_autoscaling.node_labels import launch_labels
         from k8slab.simulation.runtime.engine import new_world, pod_templates
@@ -252,7 +252,7 @@ class Simulation:
             build_health(world, self.faults, self.health)
         else:
             build_preemption(world)
-        end_those_leaving(world)
+        adopt_terminating_pods(world)
         if self.namespaces:
             from k8slab.simulation.namespaces import build_admission
 
@@ -272,7 +272,7 @@ class Simulation:
         return f"<Simulation {self.policy.name}: {nodes}, {parts}, seed {self.seed}>"
 
 
-def _parts_of(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
+def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     from k8slab.datasets import Workload
     from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
 
@@ -299,44 +299,44 @@ def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
     from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, is_known
     from k8slab.simulation.workloads.specs import PodStream
 
-    there = cluster.schema.names
+    available = cluster.schema.names
     for part in parts:
         if isinstance(part, Workload):
             continue
-        asked = part.pods.schema.names if isinstance(part, PodStream) else part.requests
-        for name in asked:
-            if name not in there and not is_known(name):
-                known = {CPU, MEMORY, EPHEMERAL_STORAGE, *there}
+        requested = part.pods.schema.names if isinstance(part, PodStream) else part.requests
+        for name in requested:
+            if name not in available and not is_known(name):
+                known = {CPU, MEMORY, EPHEMERAL_STORAGE, *available}
                 hint = f'Check the requests of {part.name!r}. Extended resources have names like "nvidia.com/gpu".'
                 raise UnknownName("resource", name, known, hint)
 
 
 @contextmanager
-def _rarely_collected() -> Iterator[None]:
+def _infrequent_gc() -> Iterator[None]:
     """Run the cyclic garbage collector less often.
 
     The objects of a run are long-lived and have no cycles. Rescanning them at the default threshold takes a fifth of
     the run time.
     """
-    before = gc.get_threshold()
-    if before[0]:
-        gc.set_threshold(max(before[0], _OBJECTS), *before[1:])
+    previous = gc.get_threshold()
+    if previous[0]:
+        gc.set_threshold(max(previous[0], _GC_THRESHOLD), *previous[1:])
     try:
         yield
     finally:
-        gc.set_threshold(*before)
+        gc.set_threshold(*previous)
 
 
 @contextmanager
-def _stoppable() -> Iterator[threading.Event]:
+def _interrupt_event() -> Iterator[threading.Event]:
     """Yield an event that Ctrl-C sets, so that the run stops between time steps and not during one."""
     stop = threading.Event()
     if threading.current_thread() is not threading.main_thread():
         yield stop
         return
-    before = signal.getsignal(signal.SIGINT)
+    previous = signal.getsignal(signal.SIGINT)
     signal.signal(signal.SIGINT, lambda number, frame: stop.set())
     try:
         yield stop
     finally:
-        signal.signal(signal.SIGINT, before)
+        signal.signal(signal.SIGINT, previous)

@@ -115,15 +115,15 @@ def compare(
     [['first-fit', 0, 200], ['first-fit', 1, 200], ['best-fit', 0, 200], ['best-fit', 1, 200]]
     """
     check_inputs(cluster, workload)
-    leave = checked_departures(departures, None, len(workload))
+    departs_at = checked_departures(departures, None, len(workload))
     check_node_order(node_order)
     check_gpu_model(gpu_model)
-    chosen = _policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
-    emit_warnings(notice for one in chosen for notice in missing_profile_notices(one, count_schedulers(workload)))
-    all_seeds, reference = checked_seeds(seeds), _baseline(baseline, chosen)
+    chosen = _checked_policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
+    emit_warnings(notice for item in chosen for notice in missing_profile_notices(item, count_schedulers(workload)))
+    all_seeds, reference = checked_seeds(seeds), _choose_baseline(baseline, chosen)
     _check_runnable(cluster, workload, workers)
     total = len(chosen) * len(all_seeds)
-    runner = Runner(cluster, workload, _order(order), daemons_first, leave, gpu_model, dict(metrics or {}), total)
+    runner = Runner(cluster, workload, _checked_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total)
     current = _current_metrics(runner)
     runs: dict[Task, Measurement] = {}
 
@@ -132,7 +132,7 @@ def compare(
         ordered = [runs[key] for key in sorted(runs, key=lambda key: (chosen.index(key.policy), position[key.seed]))]
         frame = pd.DataFrame([run.row for run in ordered])
         return Comparison(
-            cluster=cluster, workload=workload, policies=chosen, seeds=all_seeds, order=order, departures=leave,
+            cluster=cluster, workload=workload, policies=chosen, seeds=all_seeds, order=order, departures=departs_at,
             baseline=reference, dominant=dominant_resource(cluster, workload), frame=frame,
             curves=curves_frame(ordered, measured_resources(cluster)),
             timings=frame[["policy", "seed"]].assign(seconds=[run.seconds for run in ordered]),
@@ -196,16 +196,16 @@ def rerun(
     InputError
         If the manifest is invalid, or an input or policy does not match it.
     """
-    asked = manifests.read(manifest)
-    manifests.check_inputs(asked, cluster, workload)
+    recorded = manifests.read(manifest)
+    manifests.check_inputs(recorded, cluster, workload)
     result = compare(
-        cluster, workload, manifests.policies(asked, policies), asked["seeds"],
-        order=asked["order"], departures=asked.get("departures"), baseline=asked["baseline"],
-        node_order=asked.get("node_order", "given"), gpu_model=asked.get("gpu_model", "pooled"),
-        daemons_first=asked.get("daemons_first", False), progress=progress, workers=workers, metrics=metrics,
+        cluster, workload, manifests.policies(recorded, policies), recorded["seeds"],
+        order=recorded["order"], departures=recorded.get("departures"), baseline=recorded["baseline"],
+        node_order=recorded.get("node_order", "given"), gpu_model=recorded.get("gpu_model", "pooled"),
+        daemons_first=recorded.get("daemons_first", False), progress=progress, workers=workers, metrics=metrics,
     )
-    if not _has_hash(result, asked["result"]["sha256"]):
-        differing = manifests.differing_versions(asked)
+    if not _has_hash(result, recorded["result"]["sha256"]):
+        differing = manifests.differing_versions(recorded)
         reason = f"versions differ: {', '.join(differing)}" if differing else "the versions are the same"
         warnings.warn(f"the result does not match the manifest; {reason}", RuntimeWarning, stacklevel=2)
     return result
@@ -237,8 +237,8 @@ def _check_runnable(cluster: Cluster, workload: Workload, workers: int | None) -
         raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
     limits.WORKERS.check(workers, "workers")
     if len(cluster) == 0 or len(workload) == 0:
-        what = "the cluster has no nodes" if len(cluster) == 0 else "the workload has no pods"
-        raise InputError(f"nothing to compare: {what}")
+        cause = "the cluster has no nodes" if len(cluster) == 0 else "the workload has no pods"
+        raise InputError(f"nothing to compare: {cause}")
     if not measured_resources(cluster):
         raise InputError("nothing to compare: the nodes have no allocatable resources")
 
@@ -248,26 +248,26 @@ def _default_policies(cluster: Cluster, workload: Workload, gpu_model: GpuModel)
     return (*policy_names(), "fgd") if gpu_model == "devices" and suits_fgd(cluster, workload) else policy_names()
 
 
-def _policies(asked: Iterable[str | Policy] | str | Policy) -> tuple[Policy, ...]:
-    found = tuple(map(as_policy, (asked,) if isinstance(asked, (str, Policy)) else asked))
-    if not found:
+def _checked_policies(requested: Iterable[str | Policy] | str | Policy) -> tuple[Policy, ...]:
+    policies = tuple(map(as_policy, (requested,) if isinstance(requested, (str, Policy)) else requested))
+    if not policies:
         raise InputError("no policies to compare: name at least one, or omit the argument for the default set")
-    name, count = Counter(policy.name for policy in found).most_common(1)[0]
+    name, count = Counter(policy.name for policy in policies).most_common(1)[0]
     if count > 1:
         raise InputError(f"policy {name!r} is listed twice; remove or rename one of them")
-    return found
+    return policies
 
 
-def _order(asked: str) -> str:
-    if asked not in ORDER_RULES:
-        raise UnknownName("order", asked, ORDER_RULES)
-    return asked
+def _checked_order(order: str) -> str:
+    if order not in ORDER_RULES:
+        raise UnknownName("order", order, ORDER_RULES)
+    return order
 
 
-def _baseline(asked: str | None, policies: Sequence[Policy]) -> str:
+def _choose_baseline(baseline: str | None, policies: Sequence[Policy]) -> str:
     names = [policy.name for policy in policies]
-    if asked is None:
+    if baseline is None:
         return _BASELINE if _BASELINE in names else names[0]
-    if asked not in names:
-        raise UnknownName("baseline", asked, names, "It must be one of the policies compared.")
-    return asked
+    if baseline not in names:
+        raise UnknownName("baseline", baseline, names, "It must be one of the policies compared.")
+    return baseline

@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.policies import Policy
 
-_LEAVING: Final = "; each pod leaves after its given number of further arrivals"
-_SUMMARY: Final = ("policy", "metric", "mean", "low", "high", "seeds")
-_DIFFERENCES: Final = (
+_DEPARTURE_RULE: Final = "; each pod leaves after its given number of further arrivals"
+_SUMMARY_COLUMNS: Final = ("policy", "metric", "mean", "low", "high", "seeds")
+_DIFFERENCE_COLUMNS: Final = (
     "policy", "baseline", "metric", "difference", "low", "high", "p_value", "distinguishable", "verdict"
 )
 
@@ -115,8 +115,8 @@ class Comparison:
     @property
     def metrics(self) -> list[str]:
         """The names of the metric columns of `frame`."""
-        known = ("policy", "seed", "pods", "path")
-        return [str(column) for column in self.frame.columns if column not in known]
+        non_metrics = ("policy", "seed", "pods", "path")
+        return [str(column) for column in self.frame.columns if column not in non_metrics]
 
     @property
     def headline(self) -> str:
@@ -171,8 +171,8 @@ class Comparison:
         DataFrame
             One row per policy and metric, with the columns policy, metric, mean, low, high and seeds.
         """
-        asked = self._asked(metric)
-        return self._summary[self._summary["metric"].isin(asked)].reset_index(drop=True)
+        selected = self._select_metrics(metric)
+        return self._summary[self._summary["metric"].isin(selected)].reset_index(drop=True)
 
     def differences(self, baseline: str | None = None, metric: str | None = None) -> pd.DataFrame:
         """Return each policy's difference from a baseline, paired by seed.
@@ -197,17 +197,17 @@ class Comparison:
         fixed_baseline = current is not None or name in self.seed_independent
         exact = [fixed_baseline and other in self.seed_independent for other in others]
         rows: list[tuple[Any, ...]] = []
-        for each in self._asked(metric) if others else ():
-            wide = self._paired[each]
+        for metric_name in self._select_metrics(metric) if others else ():
+            wide = self._paired[metric_name]
             if len(wide) == 0:
                 continue
-            reference = wide[name].to_numpy(float) if current is None else np.full(len(wide), float(current[each]))
-            found = statistics.paired_differences(wide[others].to_numpy(float).T, reference, exact=exact)
+            reference = wide[name].to_numpy(float) if current is None else np.full(len(wide), float(current[metric_name]))
+            results = statistics.paired_differences(wide[others].to_numpy(float).T, reference, exact=exact)
             rows += [
-                (other, name, each, *_rounded(one.interval), round(one.p_value, 6), one.distinguishable, one.verdict)
-                for other, one in zip(others, found, strict=True)
+                (other, name, metric_name, *_rounded(gap.interval), round(gap.p_value, 6), gap.distinguishable, gap.verdict)
+                for other, gap in zip(others, results, strict=True)
             ]
-        return pd.DataFrame(rows, columns=list(_DIFFERENCES))
+        return pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS))
 
     def node_order_sensitivity(self, *, workers: int | None = None, progress: bool = True) -> pd.DataFrame:
         """Measure how much the headline metric depends on the order of the nodes.
@@ -294,10 +294,10 @@ class Comparison:
             "kind": "comparison",
             "versions": manifests.versions(),
             **manifests.inputs(self.cluster, self.workload),
-            "policies": [manifests.described(policy) for policy in self.policies],
+            "policies": [manifests.describe_policy(policy) for policy in self.policies],
             "seeds": list(self.seeds),
             "order": self.order,
-            "order_rule": ORDER_RULES[self.order] + (_LEAVING if self.departures is not None else ""),
+            "order_rule": ORDER_RULES[self.order] + (_DEPARTURE_RULE if self.departures is not None else ""),
             **({} if self.departures is None else {"departures": self.departures.tolist()}),
             "daemons_first": self.daemons_first,
             "node_order": self.node_order,
@@ -361,7 +361,7 @@ class Comparison:
             "runs.csv": csv_text(self.frame),
             "curves.csv": csv_text(self.curves),
             "summary.csv": csv_text(self._summary),
-            "differences.csv": csv_text(pd.DataFrame(differences, columns=list(_DIFFERENCES))),
+            "differences.csv": csv_text(pd.DataFrame(differences, columns=list(_DIFFERENCE_COLUMNS))),
             "manifest.json": json.dumps(self.manifest(), indent=2) + "\n",
         }
         return [output.write_text(name, text) for name, text in texts.items()]
@@ -431,7 +431,7 @@ class Comparison:
             raise UnknownName("policy", name, known, "in this comparison")
         return None if name in self._names else self.current
 
-    def _asked(self, metric: str | None) -> list[str]:
+    def _select_metrics(self, metric: str | None) -> list[str]:
         if metric is not None and metric not in self.metrics:
             raise UnknownName("metric", metric, self.metrics)
         return self.metrics if metric is None else [metric]
@@ -456,9 +456,9 @@ class Comparison:
         # After an interruption, some seeds may have run with only some of the policies.
         for policy, runs in (self.frame[shared] if shared.any() else self.frame).groupby("policy", sort=False):
             for metric in self.metrics:
-                found = statistics.bootstrap_mean(runs[metric].to_numpy(float))
-                rows.append((policy, metric, *_rounded(found), len(runs)))
-        return pd.DataFrame(rows, columns=list(_SUMMARY))
+                interval = statistics.bootstrap_mean(runs[metric].to_numpy(float))
+                rows.append((policy, metric, *_rounded(interval), len(runs)))
+        return pd.DataFrame(rows, columns=list(_SUMMARY_COLUMNS))
 
 
 def _rounded(interval: statistics.Interval) -> tuple[float, float, float]:

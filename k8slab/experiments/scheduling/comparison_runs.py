@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from k8slab.domain.arrays import Ints
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
-from k8slab.experiments.scheduling.placement import columns, place_columns
+from k8slab.experiments.scheduling.placement import build_columns, place_columns
 from k8slab.experiments.scheduling.placement_metrics import Measurement, Metrics, measure
 from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.policies import Policy
@@ -56,9 +56,9 @@ class Runner:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
         placement = place_columns(
-            cluster, workload, task.policy, columns(cluster, workload, order),
+            cluster, workload, task.policy, build_columns(cluster, workload, order),
             seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=checkpoint,
-            leave=reorder_departures(self.departures, order), beside=(self.run_count - 1) * len(workload),
+            departs_at=reorder_departures(self.departures, order), other_pods=(self.run_count - 1) * len(workload),
             gpu_model=self.gpu_model,
         )  # fmt: skip
         return measure(placement, self.metrics)

@@ -14,7 +14,7 @@ from k8slab.domain.devices import SPEC_LABEL, milli_units
 from k8slab.domain.pod_spec import HostPort, PodTerm, Requirement, Selector, SpreadConstraint
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selects
-from k8slab.policies.gpu_shapes import accepted
+from k8slab.policies.gpu_shapes import accepted_models
 from k8slab.policies.plugins import (
     Decision,
     GpuDeviceFit,
@@ -29,7 +29,7 @@ from k8slab.policies.plugins import (
     PodTopologySpread,
     TaintToleration,
 )
-from k8slab.policies.plugins.node_state import TAINT_OF
+from k8slab.policies.plugins.node_state import TAINT_BY_STATE
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -37,13 +37,13 @@ if TYPE_CHECKING:
 
 P = TypeVar("P")
 
-SHIPPED: Final = (
+BUILTIN_FILTERS: Final = (
     NodeUnschedulable, NodeName, TaintToleration, NodeAffinity, NodePorts, NodeResourcesFit, PodTopologySpread,
     InterPodAffinity, GpuDevices, GpuDeviceFit, GpuModelFit,
 )  # fmt: skip
-_SHOWN: Final = 3
+_MAX_NAMES_SHOWN: Final = 3
 # Taints that reflect a node's state. Restoring the node removes them.
-_MENDED: Final = {
+_NODE_STATE_REMEDIES: Final = {
     "node.kubernetes.io/unschedulable": "were uncordoned",
     "node.kubernetes.io/not-ready": "were ready",
     "node.kubernetes.io/unreachable": "were reachable",
@@ -96,10 +96,10 @@ class Constraint:
 
 
 # A set of constraints that are relaxed together.
-Lifted = frozenset[Constraint]
+Relaxation = frozenset[Constraint]
 
 
-class Constraints:
+class PodConstraints:
     """All constraints that can keep one pod off a node under a policy.
 
     all : in the order of kube-scheduler's filters, with custom filters last
@@ -114,8 +114,8 @@ class Constraints:
         self._spec = pods.spec(0)
         self.placed = PlacedPods.none(nodes.schema) if nodes.bound is None else nodes.bound()
         self.rows: dict[Constraint, Ints] = {}
-        self.promised = False
-        self.all = tuple(dict.fromkeys(self._found()))
+        self.matched_by_nominated = False
+        self.all = tuple(dict.fromkeys(self._collect()))
 
     def of_kind(self, *kinds: str) -> list[Constraint]:
         """Return the constraints of the given kinds."""
@@ -124,165 +124,165 @@ class Constraints:
     def _filter(self, kind: type[P]) -> P | None:
         return next((item for item in self._policy.filters if isinstance(item, kind)), None)
 
-    def _found(self) -> Iterator[Constraint]:
-        yield from self._about_itself()
+    def _collect(self) -> Iterator[Constraint]:
+        yield from self._gates_and_node_name()
         yield from self._taints()
-        yield from self._about_nodes()
-        yield from self._amounts()
-        yield from self._models()
-        yield from self._about_pods()
+        yield from self._node_affinity()
+        yield from self._ports_and_requests()
+        yield from self._gpu_models()
+        yield from self._inter_pod()
         for index, item in enumerate(self._policy.filters):
-            if not isinstance(item, SHIPPED):
+            if not isinstance(item, BUILTIN_FILTERS):
                 yield Constraint("filter", index, item.name, f"the policy had no filter {item.name}")
 
-    def _about_itself(self) -> Iterator[Constraint]:
+    def _gates_and_node_name(self) -> Iterator[Constraint]:
         spec = self._spec
         if spec.gates:
-            what = f"[{' '.join(spec.gates)}]"
-            gates = Constraint("scheduling gates", spec.gates, what, f"its scheduling gates {what} were removed")
+            description = f"[{' '.join(spec.gates)}]"
+            gates = Constraint("scheduling gates", spec.gates, description, f"its scheduling gates {description} were removed")
             self.rows[gates] = np.flatnonzero(self._nodes.alive)
             yield gates
         if spec.node_name and self._filter(NodeName) is not None:
             yield Constraint("node name", spec.node_name, spec.node_name, f"its nodeName were not {spec.node_name}")
 
-    def _about_nodes(self) -> Iterator[Constraint]:
+    def _node_affinity(self) -> Iterator[Constraint]:
         plugin, spec = self._filter(NodeAffinity), self._spec
         if plugin is None:
             return
         for key, value in spec.node_selector:
-            what = f"{key}={value}"
-            yield Constraint("node selector", (key, value), what, f"its node selector did not require {what}")
+            description = f"{key}={value}"
+            yield Constraint("node selector", (key, value), description, f"its node selector did not require {description}")
         if spec.node_required is not None:
             yield Constraint("node affinity", True, "required", "it had no required node affinity")
         if plugin.added_required is not None:
             yield Constraint("added node affinity", True, "required", "the profile added no required node affinity")
 
-    def _amounts(self) -> Iterator[Constraint]:
+    def _ports_and_requests(self) -> Iterator[Constraint]:
         if self._filter(NodePorts):
-            yield from map(_port, self._spec.ports)
+            yield from map(_port_constraint, self._spec.ports)
         if self._filter(NodeResourcesFit) or self._filter(GpuDeviceFit):
-            for name, asked in zip(self._nodes.schema.names, self._pods.requests[0].tolist(), strict=True):
-                if asked > 0:
-                    kind, told = ("pods", "the node allowed") if name == PODS else ("request", "it requested")
-                    yield Constraint(kind, name, name, told)
+            for name, request in zip(self._nodes.schema.names, self._pods.requests[0].tolist(), strict=True):
+                if request > 0:
+                    kind, clause = ("pods", "the node allowed") if name == PODS else ("request", "it requested")
+                    yield Constraint(kind, name, name, clause)
 
-    def _models(self) -> Iterator[Constraint]:
-        asked = int(self._pods.requests[0] @ milli_units(self._nodes.schema.names))
-        models = accepted((self._pods.labels.get(SPEC_LABEL) or Codes.none(1))[0] or "") if asked else []
+    def _gpu_models(self) -> Iterator[Constraint]:
+        gpu_milli = int(self._pods.requests[0] @ milli_units(self._nodes.schema.names))
+        models = accepted_models((self._pods.labels.get(SPEC_LABEL) or Codes.none(1))[0] or "") if gpu_milli else []
         if models and any(isinstance(item, GpuDevices | GpuModelFit) for item in self._policy.filters):
             yield Constraint("gpu model", True, "|".join(models), f"it accepted GPU models other than {joined(models)}")
 
-    def _about_pods(self) -> Iterator[Constraint]:
+    def _inter_pod(self) -> Iterator[Constraint]:
         plugin, spec = self._filter(PodTopologySpread), self._spec
         if plugin is not None:
             kind, constraints = ("spread", spec.spread) if spec.spread else ("default spread", plugin.defaults or ())
-            yield from (_spread(kind, constraint) for constraint in constraints if constraint.hard)
+            yield from (_spread_constraint(kind, constraint) for constraint in constraints if constraint.hard)
         if self._filter(InterPodAffinity):
             for kind, terms in ("affinity", spec.affinity), ("anti-affinity", spec.anti_affinity):
-                yield from (_term(kind, term) for term in terms)
-            yield from self._of_existing_pods()
+                yield from (_term_constraint(kind, term) for term in terms)
+            yield from self._existing_anti_affinity()
 
     # -- taints ------------------------------------------------------------------------
 
     def _taints(self) -> Iterator[Constraint]:
         """Yield the taints that the pod does not tolerate, and record the nodes that have them."""
-        found: dict[Constraint, list[Ints]] = {}
-        for taint, rows in self._tainted():
-            found.setdefault(_taint(taint), []).append(rows)
-        self.rows |= {item: np.unique(np.concatenate(rows)) for item, rows in found.items()}
-        yield from found
+        rows_by_taint: dict[Constraint, list[Ints]] = {}
+        for taint, rows in self._untolerated_taints():
+            rows_by_taint.setdefault(_taint_constraint(taint), []).append(rows)
+        self.rows |= {item: np.unique(np.concatenate(rows)) for item, rows in rows_by_taint.items()}
+        yield from rows_by_taint
 
-    def _tainted(self) -> Iterator[tuple[Taint, Ints]]:
-        nodes, own = self._nodes, self._pods.tolerations[0] or ()
+    def _untolerated_taints(self) -> Iterator[tuple[Taint, Ints]]:
+        nodes, tolerations = self._nodes, self._pods.tolerations[0] or ()
         plugin = self._filter(NodeUnschedulable)
-        told = plugin.refuse(Decision.of(nodes, self._pods, 0)) if plugin is not None else ()
-        refused = np.logical_or.reduce([np.zeros_like(nodes.alive), *(refusal.nodes for refusal in told)])
-        having = [(taint, refused & (nodes.state == state)) for state, taint in TAINT_OF.items()]
+        failures = plugin.refuse(Decision.of(nodes, self._pods, 0)) if plugin is not None else ()
+        rejected = np.logical_or.reduce([np.zeros_like(nodes.alive), *(failure.nodes for failure in failures)])
+        masks = [(taint, rejected & (nodes.state == state)) for state, taint in TAINT_BY_STATE.items()]
         for code, taints in enumerate(nodes.taints.values if self._filter(TaintToleration) is not None else ()):
-            keeping = [taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in own)]
-            having += [(taint, nodes.taints.codes == code) for taint in keeping]
-        for taint, mask in having:
+            blocking = [taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in tolerations)]
+            masks += [(taint, nodes.taints.codes == code) for taint in blocking]
+        for taint, mask in masks:
             rows = np.flatnonzero(mask & nodes.alive)
             if len(rows):
                 yield taint, rows
 
     # -- anti-affinity of existing pods ---------------------------------------------------
 
-    def _of_existing_pods(self) -> Iterator[Constraint]:
+    def _existing_anti_affinity(self) -> Iterator[Constraint]:
         """Yield the anti-affinity terms of existing pods that match this pod."""
         nominated = self._nodes.nominated
-        waiting = PodColumns.none(self._nodes.schema) if nominated is None else nominated.pods
-        specs = (*self._nodes.bound_specs, *waiting.specs.values)
+        nominees = PodColumns.none(self._nodes.schema) if nominated is None else nominated.pods
+        specs = (*self._nodes.bound_specs, *nominees.specs.values)
         for term in dict.fromkeys(term for spec in specs for term in spec.anti_affinity):
-            if self._is_meant(term):
-                owners = _owners(self.placed.pods, term)
-                promised = [row for row in _owners(waiting, term) if waiting.names[row] != self._pods.names[0]]
-                self.promised |= bool(promised)
-                names = [self.placed.pods.names[row] for row in owners] + [waiting.names[row] for row in promised]
+            if self._matches_pod(term):
+                owners = _pods_with_term(self.placed.pods, term)
+                nominee_rows = [row for row in _pods_with_term(nominees, term) if nominees.names[row] != self._pods.names[0]]
+                self.matched_by_nominated |= bool(nominee_rows)
+                names = [self.placed.pods.names[row] for row in owners] + [nominees.names[row] for row in nominee_rows]
                 if names:
-                    item = _existing(names, term)
-                    self.rows[item] = self._near(self.placed.node_rows[owners], term.topology_key)
+                    item = _existing_term_constraint(names, term)
+                    self.rows[item] = self._same_domain_rows(self.placed.node_rows[owners], term.topology_key)
                     yield item
 
-    def _is_meant(self, term: PodTerm) -> bool:
+    def _matches_pod(self, term: PodTerm) -> bool:
         namespace = self._pods.namespaces[0] or ""
-        known = self._nodes.objects.namespaces.get(namespace, {})
-        there = namespace in term.namespaces or selects(term.among, known)
-        return there and selects(term.selector, self._pods.labels_of(0))
+        namespace_labels = self._nodes.objects.namespaces.get(namespace, {})
+        in_namespace = namespace in term.namespaces or selects(term.among, namespace_labels)
+        return in_namespace and selects(term.selector, self._pods.labels_of(0))
 
-    def _near(self, rows: Ints, key: str) -> Ints:
+    def _same_domain_rows(self, rows: Ints, key: str) -> Ints:
         """Return the rows of the nodes that share a topology domain with the given nodes."""
         domains, alive = self._nodes.labels.get(key) or Codes.none(len(self._nodes)), self._nodes.alive
-        held = np.unique(domains.codes[rows[alive[rows]]])
-        return np.flatnonzero(np.isin(domains.codes, held[held >= 0]) & alive)
+        occupied = np.unique(domains.codes[rows[alive[rows]]])
+        return np.flatnonzero(np.isin(domains.codes, occupied[occupied >= 0]) & alive)
 
 
-def _owners(pods: PodColumns, term: PodTerm) -> list[int]:
-    having = [code for code, spec in enumerate(pods.specs.values) if term in spec.anti_affinity]
-    return [int(row) for row in np.flatnonzero(np.isin(pods.specs.codes, having))]
+def _pods_with_term(pods: PodColumns, term: PodTerm) -> list[int]:
+    spec_codes = [code for code, spec in enumerate(pods.specs.values) if term in spec.anti_affinity]
+    return [int(row) for row in np.flatnonzero(np.isin(pods.specs.codes, spec_codes))]
 
 
 # -- descriptions -----------------------------------------------------------------
 
 
-def _taint(taint: Taint) -> Constraint:
+def _taint_constraint(taint: Taint) -> Constraint:
     lifted = f"it tolerated {taint}"
-    if taint.key in _MENDED:
-        lifted = f"the node {_MENDED[taint.key].replace('were', 'was')} or {lifted}"
+    if taint.key in _NODE_STATE_REMEDIES:
+        lifted = f"the node {_NODE_STATE_REMEDIES[taint.key].replace('were', 'was')} or {lifted}"
     return Constraint("taint", (taint.key, taint.value), str(taint), lifted)
 
 
-def _port(port: HostPort) -> Constraint:
-    where = "" if port.ip == "0.0.0.0" else f"{port.ip}:"
-    what = f"{where}{port.port}/{port.protocol}"
-    return Constraint("host port", port, what, f"it did not request host port {what}")
+def _port_constraint(port: HostPort) -> Constraint:
+    prefix = "" if port.ip == "0.0.0.0" else f"{port.ip}:"
+    description = f"{prefix}{port.port}/{port.protocol}"
+    return Constraint("host port", port, description, f"it did not request host port {description}")
 
 
-def _spread(kind: str, constraint: SpreadConstraint) -> Constraint:
-    whose = "its" if kind == "spread" else "the profile's default"
-    lifted = f"{whose} spread over {constraint.topology_key} were soft (ScheduleAnyway)"
+def _spread_constraint(kind: str, constraint: SpreadConstraint) -> Constraint:
+    owner = "its" if kind == "spread" else "the profile's default"
+    lifted = f"{owner} spread over {constraint.topology_key} were soft (ScheduleAnyway)"
     return Constraint(kind, constraint, f"{constraint.topology_key}, max skew {constraint.max_skew}", lifted)
 
 
-def _term(kind: str, term: PodTerm) -> Constraint:
-    what = f"{_selected(term.selector)} over {term.topology_key}"
-    return Constraint(kind, term, what, f"it had no {kind} to {what}")
+def _term_constraint(kind: str, term: PodTerm) -> Constraint:
+    description = f"{_describe_selector(term.selector)} over {term.topology_key}"
+    return Constraint(kind, term, description, f"it had no {kind} to {description}")
 
 
-def _existing(names: list[str], term: PodTerm) -> Constraint:
-    rest = len(names) - _SHOWN
-    whose = joined([*names[:_SHOWN], counted(rest, "more pod")] if rest > 0 else names)
-    to = f"to {_selected(term.selector)} over {term.topology_key}"
-    return Constraint("existing anti-affinity", term, f"{whose} {to}", f"{whose} had no anti-affinity {to}")
+def _existing_term_constraint(names: list[str], term: PodTerm) -> Constraint:
+    rest = len(names) - _MAX_NAMES_SHOWN
+    owner = joined([*names[:_MAX_NAMES_SHOWN], counted(rest, "more pod")] if rest > 0 else names)
+    target = f"to {_describe_selector(term.selector)} over {term.topology_key}"
+    return Constraint("existing anti-affinity", term, f"{owner} {target}", f"{owner} had no anti-affinity {target}")
 
 
-def _selected(selector: Selector | None) -> str:
+def _describe_selector(selector: Selector | None) -> str:
     if selector is None:
         return "no pods"
-    return f"pods of {','.join(map(_rule, selector))}" if selector else "all pods"
+    return f"pods of {','.join(map(_format_requirement, selector))}" if selector else "all pods"
 
 
-def _rule(rule: Requirement) -> str:
+def _format_requirement(rule: Requirement) -> str:
     """Format a requirement in kubectl's selector syntax.
 
     >>> _rule(Requirement("app", "In", ("web",))), _rule(Requirement("app", "NotIn", ("a", "b")))

@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from k8slab.policies import Evaluation
     from k8slab.policies.preemption import Preemption
     from k8slab.policies.results import Eviction
-    from k8slab.policies.snapshot import Snapshot
+    from k8slab.policies.snapshot import SchedulingSnapshot
 
 # The reason reported for a node that was not evaluated because the policy samples nodes.
-NOT_LOOKED_AT: Final = "not looked at: enough nodes would do before"
+NOT_EVALUATED: Final = "not looked at: enough nodes would do before"
 Objects = npt.NDArray[np.object_]
 
 
@@ -99,32 +99,32 @@ class Explanation:
 
         snapshot = placement.snapshot(number)
         profile = placement.effective_policy.for_pod(snapshot.pods, row)
-        judged = profile.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
-        found = _preemption(placement, snapshot, row, judged)
-        lost = lost_to(placement, row)
+        evaluation = profile.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
+        preemption = _replay_preemption(placement, snapshot, row, evaluation)
+        eviction = find_eviction(placement, row)
         names = placement.cluster.names
-        node = int(placement.node_rows[row]) if lost is None else lost.node_row
-        again = judged.chosen if found is None or judged.chosen >= 0 else found.node_row
-        assert again == node, f"pod row {row} is on node row {node}, but the replay chose {again}"
-        others = np.where(judged.feasible, judged.total, -np.inf)
-        best = float(others.max(initial=-np.inf))
-        tied = int((others == best).sum()) if judged.chosen >= 0 else 0
+        node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
+        replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
+        assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
+        totals = np.where(evaluation.feasible, evaluation.total, -np.inf)
+        best = float(totals.max(initial=-np.inf))
+        tied = int((totals == best).sum()) if evaluation.chosen >= 0 else 0
         if node >= 0:
-            others[node] = -np.inf
-        second = int(np.argmax(others)) if np.isfinite(others).any() else -1
+            totals[node] = -np.inf
+        second = int(np.argmax(totals)) if np.isfinite(totals).any() else -1
         return cls(
             pod=placement.workload.names[row],
             policy=profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else ""),
-            frame=_frame(judged, names.to_array()),
+            frame=_node_frame(evaluation, names.to_array()),
             chosen=names[node] if node >= 0 else None,
             runner_up=names[second] if second >= 0 else None,
-            message=judged.message(),
+            message=evaluation.message(),
             tied=tied,
-            gate=judged.gate,
-            victims=tuple(guest.name for guest in found.victims) if found else (),
-            preemption=found.message if found else "",
-            gone_for=None if lost is None else placement.workload.names[int(placement.arrival[lost.by])],
-            promised=judged.promised,
+            gate=evaluation.gate,
+            victims=tuple(victim.name for victim in preemption.victims) if preemption else (),
+            preemption=preemption.message if preemption else "",
+            gone_for=None if eviction is None else placement.workload.names[int(placement.arrival[eviction.by])],
+            promised=evaluation.promised,
             _change=lambda: smallest_change_on(profile, placement.snapshot(number), row),
         )
 
@@ -134,18 +134,18 @@ class Explanation:
         if self.gate:
             return f"{self.pod} was not attempted by {self.policy}: {self.gate}."
         if self.chosen is None:
-            return f"{self.pod} is unschedulable under {self.policy}. {self.message}{self._preemption}"
+            return f"{self.pod} is unschedulable under {self.policy}. {self.message}{self._preemption_text}"
         if self.victims:
-            gone = f"preempting {', '.join(self.victims)}"
-            return f"{self.pod} was placed on {self.chosen} by {self.policy}, {gone}. {self.message}{self._later}"
-        return f"{self.pod} was placed on {self.chosen} by {self.policy}. {self.message}{self._lead}{self._later}"
+            preempting = f"preempting {', '.join(self.victims)}"
+            return f"{self.pod} was placed on {self.chosen} by {self.policy}, {preempting}. {self.message}{self._eviction_text}"
+        return f"{self.pod} was placed on {self.chosen} by {self.policy}. {self.message}{self._lead_text}{self._eviction_text}"
 
     @property
-    def _preemption(self) -> str:
+    def _preemption_text(self) -> str:
         return f" {self.preemption}" if self.preemption else ""
 
     @property
-    def _lead(self) -> str:
+    def _lead_text(self) -> str:
         if self.promised:
             return " That node was its nominated node."
         if self.tied > 1:
@@ -156,7 +156,7 @@ class Explanation:
         return f" It outscored {self.runner_up} by {totals[self.chosen] - totals[self.runner_up]:g}."
 
     @property
-    def _later(self) -> str:
+    def _eviction_text(self) -> str:
         return "" if self.gone_for is None else f" The pod was later preempted by {self.gone_for}."
 
     def smallest_change(self) -> SmallestChange:
@@ -202,55 +202,55 @@ class Explanation:
         return f"<p>{escape(self.text)}</p>{advice}{shown.to_html(index=False, na_rep='')}{more}"
 
 
-def lost_to(placement: Placement, row: int) -> Eviction | None:
+def find_eviction(placement: Placement, row: int) -> Eviction | None:
     """Return the eviction of the pod in a workload row, or None if it was not preempted."""
     return next((e for e in placement.evictions if not e.bound and e.row == row), None)
 
 
-def _preemption(placement: Placement, snapshot: Snapshot, row: int, judged: Evaluation) -> Preemption | None:
+def _replay_preemption(placement: Placement, snapshot: SchedulingSnapshot, row: int, evaluation: Evaluation) -> Preemption | None:
     """Replay the policy's post_filter. Return None if it did not run for this pod."""
-    if judged.chosen >= 0 or judged.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
+    if evaluation.chosen >= 0 or evaluation.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
         return None
-    return placement.effective_policy.preempt(snapshot, row, judged, seed=placement.seed, ties=placement.ties)
+    return placement.effective_policy.preempt(snapshot, row, evaluation, seed=placement.seed, ties=placement.ties)
 
 
-def _frame(judged: Evaluation, names: Any) -> pd.DataFrame:
+def _node_frame(evaluation: Evaluation, names: Any) -> pd.DataFrame:
     import pandas as pd
 
-    feasible = judged.feasible
-    refused_by, reason = _refusals(judged, len(names))
+    feasible = evaluation.feasible
+    refused_by, reason = _rejections(evaluation, len(names))
     columns: dict[str, Any] = {
         "node": names,
         "node_row": np.arange(len(names)),
         "feasible": feasible,
         "refused_by": refused_by,
         "reason": reason,
-        "total": np.where(feasible, judged.total, np.nan),
+        "total": np.where(feasible, evaluation.total, np.nan),
     }
-    for index, plugin in enumerate(judged.scores):
-        told = feasible & judged.took_part[index]
-        columns[f"{plugin}:raw"] = np.where(told, judged.raw[index], np.nan)
-        columns[f"{plugin}:normalized"] = np.where(told, judged.normalized[index], np.nan)
-        columns[f"{plugin}:weighted"] = np.where(told, judged.weights[index] * judged.normalized[index], np.nan)
+    for index, plugin in enumerate(evaluation.scores):
+        scored = feasible & evaluation.took_part[index]
+        columns[f"{plugin}:raw"] = np.where(scored, evaluation.raw[index], np.nan)
+        columns[f"{plugin}:normalized"] = np.where(scored, evaluation.normalized[index], np.nan)
+        columns[f"{plugin}:weighted"] = np.where(scored, evaluation.weights[index] * evaluation.normalized[index], np.nan)
     return pd.DataFrame(columns)
 
 
-def _refusals(judged: Evaluation, nodes: int) -> tuple[Objects, Objects]:
+def _rejections(evaluation: Evaluation, nodes: int) -> tuple[Objects, Objects]:
     """Return the rejecting plugin and its reasons for each node: object[N] each, None if not rejected."""
-    refused_by = np.array([*judged.filters, None], dtype=object)[judged.refused_by]
+    rejected_by = np.array([*evaluation.filters, None], dtype=object)[evaluation.refused_by]
     reasons = np.full(nodes, None, dtype=object)
-    for index, refusal in judged.refusals:
-        for node in np.flatnonzero(refusal.nodes & (judged.refused_by == index)).tolist():
-            reasons[node] = refusal.reason if reasons[node] is None else f"{reasons[node]}, {refusal.reason}"
-    if judged.looked_at is not None:
-        reasons[~judged.looked_at & judged.alive] = NOT_LOOKED_AT
-    if judged.prefilter is not None:
-        outside = judged.prefilter.outside
-        refused_by[outside], reasons[outside] = judged.prefilter.plugin, judged.prefilter.told
-    if judged.gate:
+    for index, failure in evaluation.refusals:
+        for node in np.flatnonzero(failure.nodes & (evaluation.refused_by == index)).tolist():
+            reasons[node] = failure.reason if reasons[node] is None else f"{reasons[node]}, {failure.reason}"
+    if evaluation.looked_at is not None:
+        reasons[~evaluation.looked_at & evaluation.alive] = NOT_EVALUATED
+    if evaluation.prefilter is not None:
+        outside = evaluation.prefilter.outside
+        rejected_by[outside], reasons[outside] = evaluation.prefilter.plugin, evaluation.prefilter.message
+    if evaluation.gate:
         # No filter runs for a gated pod.
-        refused_by[:], reasons[:] = SchedulingGates().name, judged.gate
-    return refused_by, reasons
+        rejected_by[:], reasons[:] = SchedulingGates().name, evaluation.gate
+    return rejected_by, reasons
 
 
 @dataclass(frozen=True, eq=False)
@@ -297,31 +297,31 @@ class Difference:
         """
         import pandas as pd
 
-        same_work = one.workload is other.workload or one.workload.content_hash() == other.workload.content_hash()
+        same_workload = one.workload is other.workload or one.workload.content_hash() == other.workload.content_hash()
         same_nodes = one.cluster is other.cluster or one.cluster.content_hash() == other.cluster.content_hash()
-        if not same_work or not same_nodes or not np.array_equal(one.arrival, other.arrival):
+        if not same_workload or not same_nodes or not np.array_equal(one.arrival, other.arrival):
             raise InputError("only placements of the same pods in the same order on the same cluster can be compared")
         if not np.array_equal(_departures(one), _departures(other)):
             raise InputError("only placements with the same departures can be compared")
-        mine, theirs = one.node_rows[one.arrival], other.node_rows[one.arrival]
-        moved = np.flatnonzero(mine != theirs)
+        first_rows, other_rows = one.node_rows[one.arrival], other.node_rows[one.arrival]
+        moved = np.flatnonzero(first_rows != other_rows)
         nodes = np.array([*one.cluster.names, None], dtype=object)
         frame = pd.DataFrame(
             {
                 "pod": one.workload.names.take(one.arrival[moved]).to_array(),
                 "arrival": moved,
-                "node": nodes[mine[moved]],
-                "other_node": nodes[theirs[moved]],
+                "node": nodes[first_rows[moved]],
+                "other_node": nodes[other_rows[moved]],
             }
         )
         if not len(moved):
             return cls(frame, None, None, f"{one.policy.name} and {other.policy.name} placed all pods identically.")
-        plugin, why = _turned_by(one, other, int(moved[0]))
+        plugin, cause = _find_cause(one, other, int(moved[0]))
         first = str(frame["pod"].iloc[0])
         text = (
             f"{len(moved):,} of {len(one):,} pods differ, starting with {first} (arrival {int(moved[0]):,}): "
-            f"{one.policy.name} put it on {_node(frame['node'].iloc[0])}, {other.policy.name} on "
-            f"{_node(frame['other_node'].iloc[0])}; {why}."
+            f"{one.policy.name} put it on {_node_label(frame['node'].iloc[0])}, {other.policy.name} on "
+            f"{_node_label(frame['other_node'].iloc[0])}; {cause}."
         )
         return cls(frame, first, plugin, text)
 
@@ -337,42 +337,42 @@ def _departures(placement: Placement) -> npt.NDArray[np.int64]:
     return np.full(len(placement), -1) if placement.departures is None else placement.departures
 
 
-def _node(name: Any) -> str:
+def _node_label(name: Any) -> str:
     return name if isinstance(name, str) else "no node"
 
 
-def _turned_by(one: Placement, other: Placement, arrival: int) -> tuple[str | None, str]:
+def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str | None, str]:
     """Return the score plugin that caused a differing decision, if any, and the cause as text.
 
     It is the plugin whose lead of the first node over the second differs most between the two policies.
     """
-    row = int(one.arrival[arrival])
-    for placement in (one, other):
-        lost = lost_to(placement, row)
-        if lost is not None:
-            by = placement.workload.names[int(placement.arrival[lost.by])]
-            return None, f"{placement.policy.name} preempted it for {by} (arrival {lost.by:,})"
-    mine, theirs = one.evaluate(arrival), other.evaluate(arrival)
-    here, there = int(one.node_rows[row]), int(other.node_rows[row])
-    for placement, judged, node in ((one, mine, here), (other, theirs, there)):
-        if judged.chosen < 0 <= node:
+    row = int(first.arrival[arrival])
+    for placement in (first, second):
+        eviction = find_eviction(placement, row)
+        if eviction is not None:
+            preemptor = placement.workload.names[int(placement.arrival[eviction.by])]
+            return None, f"{placement.policy.name} preempted it for {preemptor} (arrival {eviction.by:,})"
+    first_eval, second_eval = first.evaluate(arrival), second.evaluate(arrival)
+    first_node, second_node = int(first.node_rows[row]), int(second.node_rows[row])
+    for placement, evaluation, node in ((first, first_eval, first_node), (second, second_eval, second_node)):
+        if evaluation.chosen < 0 <= node:
             return None, f"{placement.policy.name} preempted other pods for it"
-    for placement, judged, node in ((one, mine, there), (other, theirs, here)):
-        if node >= 0 and judged.looked_at is not None and not judged.looked_at[node]:
+    for placement, evaluation, node in ((first, first_eval, second_node), (second, second_eval, first_node)):
+        if node >= 0 and evaluation.looked_at is not None and not evaluation.looked_at[node]:
             return None, f"{placement.policy.name} found enough feasible nodes before it reached the other node"
-    if here < 0 or there < 0 or not mine.feasible[there] or not theirs.feasible[here]:
+    if first_node < 0 or second_node < 0 or not first_eval.feasible[second_node] or not second_eval.feasible[first_node]:
         return None, "a filter of one policy rejected the node that the other chose"
 
-    def leads(judged: Evaluation) -> dict[str, float]:
-        lead = judged.weights * (judged.normalized[:, here] - judged.normalized[:, there])
-        return dict(zip(judged.scores, lead.tolist(), strict=True))
+    def leads(evaluation: Evaluation) -> dict[str, float]:
+        lead = evaluation.weights * (evaluation.normalized[:, first_node] - evaluation.normalized[:, second_node])
+        return dict(zip(evaluation.scores, lead.tolist(), strict=True))
 
-    ours, others = leads(mine), leads(theirs)
-    if mine.total[here] == mine.total[there] and theirs.total[here] == theirs.total[there]:
+    first_leads, second_leads = leads(first_eval), leads(second_eval)
+    if first_eval.total[first_node] == first_eval.total[second_node] and second_eval.total[first_node] == second_eval.total[second_node]:
         return None, "both policies scored these nodes equally, so the tie-breaking rule or the seed decided"
-    change = {name: ours.get(name, 0.0) - others.get(name, 0.0) for name in (*ours, *others)}
+    change = {name: first_leads.get(name, 0.0) - second_leads.get(name, 0.0) for name in (*first_leads, *second_leads)}
     plugin = max(change, key=lambda name: change[name])
     return plugin, (
-        f"{plugin} caused the difference: it favors the first node over the second by {ours.get(plugin, 0.0):g} in "
-        f"{one.policy.name} and {others.get(plugin, 0.0):g} in {other.policy.name}"
+        f"{plugin} caused the difference: it favors the first node over the second by {first_leads.get(plugin, 0.0):g} in "
+        f"{first.policy.name} and {second_leads.get(plugin, 0.0):g} in {second.policy.name}"
     )

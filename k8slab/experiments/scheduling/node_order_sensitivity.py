@@ -19,7 +19,7 @@ _ORDERS: Final = ("given", "smallest-first", "largest-first")
 
 def uses_node_order(policy: Policy, nodes: int) -> bool:
     """Whether the policy breaks ties by position in the node list, or scores only a part of the list."""
-    return policy.ties == "lowest" or (policy.sampling is not None and policy.sampling.wanted(nodes) < nodes)
+    return policy.ties == "lowest" or (policy.sampling is not None and policy.sampling.nodes_to_find(nodes) < nodes)
 
 
 def measure_sensitivity(comparison: Comparison, workers: int | None, progress: bool) -> pd.DataFrame:

@@ -62,8 +62,8 @@ def reorder_departures(departures: Ints | None, order: Ints | None) -> Ints | No
         return departures
     arrival = np.empty_like(order)
     arrival[order] = np.arange(len(order))
-    leave = arrival + departures - np.arange(len(order))
-    return np.where((departures >= 0) & (leave < len(order)), leave, -1)
+    departs_at = arrival + departures - np.arange(len(order))
+    return np.where((departures >= 0) & (departs_at < len(order)), departs_at, -1)
 
 
 def check_node_order(node_order: str) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.analysis.scheduling.replay import Retrace
+from k8slab.analysis.scheduling.replay import PlacementReplay
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -24,10 +24,10 @@ from k8slab.experiments.scheduling.orders import order_nodes
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.preemption import use_budgets
+from k8slab.policies.preemption import charge_budgets
 from k8slab.policies.results import Eviction
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
-from k8slab.policies.snapshot import Guest, Snapshot
+from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot
 from k8slab.policies.ties import check_ties
 from k8slab.units import counted
 from k8slab.validation import check_seed, is_integer
@@ -134,13 +134,13 @@ def schedule(
     emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
     cluster = order_nodes(cluster, node_order, seed)
     arrival = checked_order(order, len(workload))
-    leave = checked_departures(departures, arrival, len(workload))
+    departs_at = checked_departures(departures, arrival, len(workload))
     shown = progress is not False
-    with progress_bar("placing pods", len(workload), show=shown and not callable(progress), told=shown) as bar:
-        report = progress if callable(progress) else bar.reach
+    with progress_bar("placing pods", len(workload), show=shown and not callable(progress), announce=shown) as bar:
+        report = progress if callable(progress) else bar.set_completed
         return place_columns(
-            cluster, workload, chosen, columns(cluster, workload, arrival),
-            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, leave=leave, gpu_model=gpu_model,
+            cluster, workload, chosen, build_columns(cluster, workload, arrival),
+            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, departs_at=departs_at, gpu_model=gpu_model,
         )  # fmt: skip
 
 
@@ -148,28 +148,28 @@ def place_columns(
     cluster: Cluster,
     workload: Workload,
     policy: Policy,
-    given: tuple[NodeColumns, PodColumns],
+    inputs: tuple[NodeColumns, PodColumns],
     *,
     seed: int,
     ties: Ties,
     arrival: Ints | None,
     path: Path | None,
     progress: Callable[[int], None],
-    leave: Ints | None = None,
-    beside: int = 0,
+    departs_at: Ints | None = None,
+    other_pods: int = 0,
     gpu_model: GpuModel = "devices",
 ) -> Placement:
     """Run `schedule` on validated arguments and prebuilt columns, which concurrent runs may share.
 
     `other_pods` is the number of pods that the other runs of the experiment place; see `Policy.place`.
     """
-    nodes, pods = given
-    in_turn = leave if leave is None or arrival is None else leave[arrival]
-    began = time.perf_counter()
+    nodes, pods = inputs
+    by_arrival = departs_at if departs_at is None or arrival is None else departs_at[arrival]
+    started = time.perf_counter()
     decisions = effective_policy(policy, gpu_model, cluster, workload).place(
-        nodes, pods, seed=seed, ties=ties, path=path, progress=progress, departures=in_turn, beside=beside
+        nodes, pods, seed=seed, ties=ties, path=path, progress=progress, departures=by_arrival, beside=other_pods
     )
-    seconds = time.perf_counter() - began
+    seconds = time.perf_counter() - started
     node_rows, evictions, devices = decisions.node_rows, decisions.evictions, decisions.devices
     if arrival is not None:
         node_rows = np.empty_like(node_rows)
@@ -179,7 +179,7 @@ def place_columns(
     node_rows.setflags(write=False)
     return Placement(
         cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
-        decisions.starts, leave, decisions.given_up, gpu_model,
+        decisions.starts, departs_at, decisions.given_up, gpu_model,
     )  # fmt: skip
 
 
@@ -192,9 +192,9 @@ def check_inputs(cluster: object, workload: object) -> None:
 
     for kind, value in (Cluster, cluster), (Workload, workload):
         if not isinstance(value, kind):
-            name, wanted = kind.__name__.lower(), f"k8slab.{kind.__name__}"
+            name, expected = kind.__name__.lower(), f"k8slab.{kind.__name__}"
             raise InputError(
-                f"{name} is a {type(value).__name__}; expected a {wanted}. Use {wanted}.from_frame(frame) for a frame"
+                f"{name} is a {type(value).__name__}; expected a {expected}. Use {expected}.from_frame(frame) for a frame"
             )
     assert isinstance(cluster, Cluster)
     assert isinstance(workload, Workload)
@@ -204,38 +204,38 @@ def check_inputs(cluster: object, workload: object) -> None:
     known = set(fewer)
     # Overlap is rare, and isdisjoint rules it out without a Python loop.
     if not known.isdisjoint(more):
-        twice = [name for name in more if name in known]
-        others = f" and {counted(len(twice) - 1, 'other')}" if len(twice) > 1 else ""
+        duplicates = [name for name in more if name in known]
+        others = f" and {counted(len(duplicates) - 1, 'other')}" if len(duplicates) > 1 else ""
         raise InputError(
-            f"cannot place pod {twice[0]!r}{others}: already running on the cluster; "
+            f"cannot place pod {duplicates[0]!r}{others}: already running on the cluster; "
             f"use cluster.without_pods() to place all pods again"
         )
 
 
-def columns(cluster: Cluster, workload: Workload, order: Ints | None = None) -> tuple[NodeColumns, PodColumns]:
+def build_columns(cluster: Cluster, workload: Workload, order: Ints | None = None) -> tuple[NodeColumns, PodColumns]:
     """Build the node and pod columns that a policy reads, over the resources of both inputs."""
     schema = cluster.schema.union(workload.schema)
-    nodes = replace(_as_asked_for(cluster, workload).new_state(schema).node_columns(), arrays=cluster.arrays)
+    nodes = replace(_with_host_names_if_needed(cluster, workload).new_state(schema).node_columns(), arrays=cluster.arrays)
     return nodes, workload.columns(schema, order)
 
 
-def _as_asked_for(cluster: Cluster, workload: Workload) -> Cluster:
+def _with_host_names_if_needed(cluster: Cluster, workload: Workload) -> Cluster:
     """Add hostname labels only if a pod may use them: for 100,000 nodes they cost more than the placement."""
     pods = (workload, cluster.bound, cluster.nominated)
-    asked = cluster.objects != NOTHING or any(part is not None and part.specs.values for part in pods)
-    return cluster.with_host_names() if asked else cluster
+    needed = cluster.objects != NOTHING or any(part is not None and part.specs.values for part in pods)
+    return cluster.with_host_names() if needed else cluster
 
 
 def checked_order(order: npt.ArrayLike | None, pods: int) -> Ints | None:
     if order is None:
         return None
     rows = np.asarray(order)
-    wanted = f"order must contain each of the workload's {pods:,} rows once"
+    expected = f"order must contain each of the workload's {pods:,} rows once"
     if rows.shape != (pods,) or (pods and rows.dtype.kind not in "iu"):
-        raise InputError(f"{wanted}; got {rows.dtype} of shape {rows.shape}")
+        raise InputError(f"{expected}; got {rows.dtype} of shape {rows.shape}")
     missing = np.setdiff1d(np.arange(pods), rows)
     if len(missing):
-        raise InputError(f"{wanted}; {len(missing):,} missing, starting with row {missing[0]:,}")
+        raise InputError(f"{expected}; {len(missing):,} missing, starting with row {missing[0]:,}")
     arrival = rows.astype(np.int64)
     arrival.setflags(write=False)
     return arrival
@@ -246,20 +246,20 @@ def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pod
         return None
     numbers = np.asarray(departures)
     if numbers.shape != (pods,) or (pods and numbers.dtype.kind not in "iu"):
-        wanted = f"departures must contain one integer for each of the workload's {pods:,} pods"
-        raise InputError(f"{wanted}; got {numbers.dtype} of shape {numbers.shape}")
+        expected = f"departures must contain one integer for each of the workload's {pods:,} pods"
+        raise InputError(f"{expected}; got {numbers.dtype} of shape {numbers.shape}")
     arrival = np.arange(pods)
     if order is not None:
         arrival[order] = np.arange(pods)
-    wrong = (numbers >= pods) | ((numbers <= arrival) & (numbers != -1))
-    for row in np.flatnonzero(wrong)[:1].tolist():
+    invalid = (numbers >= pods) | ((numbers <= arrival) & (numbers != -1))
+    for row in np.flatnonzero(invalid)[:1].tolist():
         raise InputError(
             f"departures[{row}] is {numbers[row]:,}, but the pod has arrival index {arrival[row]:,}; expected an index "
             f"from {arrival[row] + 1:,} to {pods - 1:,}, or -1 if the pod stays"
         )
-    leave = numbers.astype(np.int64)
-    leave.setflags(write=False)
-    return leave
+    departs_at = numbers.astype(np.int64)
+    departs_at.setflags(write=False)
+    return departs_at
 
 
 @dataclass(frozen=True, eq=False)
@@ -354,8 +354,8 @@ class Placement:
     @cached_property
     def rows_at_end(self) -> Ints:
         """int64[P]: the final node row for each workload row. Unlike in `node_rows`, departed pods have -1."""
-        left = np.bool_(False) if self.departures is None else self.departures >= 0
-        return np.where(left, -1, self.node_rows)
+        departed = np.bool_(False) if self.departures is None else self.departures >= 0
+        return np.where(departed, -1, self.node_rows)
 
     @cached_property
     def bound_rows_at_end(self) -> Ints:
@@ -386,37 +386,37 @@ class Placement:
         """
         specs = (*self._nodes.bound_specs, *self._pods.specs.values)
         if before is not None or self.evictions or any(spec.adjustments for spec in specs):
-            return self._fill(Snapshot(self._nodes, self._pods), before).nodes.requested
+            return self._advance(SchedulingSnapshot(self._nodes, self._pods), before).nodes.requested
         # Several times faster than a snapshot: here only the requests and the final node of each pod matter.
-        there = self.rows_at_end >= 0
-        requested, node_rows = self._nodes.requested.copy(), self.rows_at_end[there]
-        for amounts, asked in zip(requested, self._pods.requests.T, strict=True):
-            np.add.at(amounts, node_rows, asked[there])
+        running = self.rows_at_end >= 0
+        requested, node_rows = self._nodes.requested.copy(), self.rows_at_end[running]
+        for amounts, requests in zip(requested, self._pods.requests.T, strict=True):
+            np.add.at(amounts, node_rows, requests[running])
         return requested
 
-    def _fill(self, snapshot: Snapshot, before: int | None) -> Snapshot:
+    def _advance(self, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
         """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
         number = len(self) if before is None else before
         if snapshot.devices is not None:
             # A pod's GPU devices depend on the pods that were on the node when it arrived, so replay in order.
-            return Retrace(self, snapshot).before(number)
-        where = self.node_rows.copy()
+            return PlacementReplay(self, snapshot).before(number)
+        node_rows = self.node_rows.copy()
         for eviction in self.evictions:
             if eviction.by < number:
-                use_budgets(snapshot, Guest(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
-                snapshot.withdraw(eviction.node_row, int(self._pods.priority[self.arrival[eviction.by]]))
+                charge_budgets(snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
+                snapshot.clear_lower_nominations(eviction.node_row, int(self._pods.priority[self.arrival[eviction.by]]))
                 if eviction.bound:
                     snapshot.evict(eviction.row)
             elif not eviction.bound:
-                where[eviction.row] = eviction.node_row
-        snapshot.end_promises(self.arrival[[one for one in self.given_up if one < number]])
+                node_rows[eviction.row] = eviction.node_row
+        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < number]])
         if self.departures is not None:
-            where[(self.departures >= 0) & (self.departures <= number)] = -1
+            node_rows[(self.departures >= 0) & (self.departures <= number)] = -1
         arrived = self.arrival[:number]
-        there = where[arrived] >= 0
-        held, gone = arrived[there], arrived[~there & (self.first_rows[arrived] >= 0)]
-        snapshot.end_promises(gone)
-        snapshot.assume_all(held, where[held])
+        is_running = node_rows[arrived] >= 0
+        running, removed = arrived[is_running], arrived[~is_running & (self.first_rows[arrived] >= 0)]
+        snapshot.clear_nominations(removed)
+        snapshot.assume_all(running, node_rows[running])
         return snapshot
 
     @cached_property
@@ -485,17 +485,17 @@ class Placement:
         """
         import pandas as pd
 
-        lost = [eviction.row for eviction in self.evictions if not eviction.bound]
-        failed = np.setdiff1d(self.arrival[self.node_rows[self.arrival] < 0], lost)
+        preempted = [eviction.row for eviction in self.evictions if not eviction.bound]
+        failed = np.setdiff1d(self.arrival[self.node_rows[self.arrival] < 0], preempted)
         failed = failed[np.argsort(self._arrival_of[failed])]
         pods = self._pods
         # Pods with equal requests but different constraints can fail for different reasons.
         kinds: list[npt.NDArray[Any]] = [pods.specs.codes[failed], pods.tolerations.codes[failed]]
         kinds += [self.policy.profile_indices(pods)[failed]]
         kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
-        shapes, first, counts = _distinct(np.column_stack([pods.requests[failed], *kinds]))
-        kept = np.sort(np.argsort(-counts, kind="stable")[:limit])
-        shapes, first, counts = shapes[kept], first[kept], counts[kept]
+        shapes, first, counts = _distinct_rows(np.column_stack([pods.requests[failed], *kinds]))
+        largest = np.sort(np.argsort(-counts, kind="stable")[:limit])
+        shapes, first, counts = shapes[largest], first[largest], counts[largest]
         rows, schema = failed[first], self.schema
         arrival = self._arrival_of[rows]
         # With devices, each `evaluate` would replay the run from its start.
@@ -506,7 +506,7 @@ class Placement:
                 "first_pod": self.workload.names.take(rows).to_array(),
                 "first_arrival": arrival,
                 **{c: shapes[:, r] for r, c in enumerate(schema.columns) if schema.names[r] != PODS},
-                "message": np.array([judged.message() for judged in evaluations], dtype=object),
+                "message": np.array([evaluation.message() for evaluation in evaluations], dtype=object),
             }
         )
         return frame.sort_values(["unplaced", "first_arrival"], ascending=[False, True], ignore_index=True)
@@ -522,8 +522,8 @@ class Placement:
         """
         import pandas as pd
 
-        before = self.cluster.bound.names if self.cluster.bound is not None else ()
-        pods = [before[e.row] if e.bound else self.workload.names[e.row] for e in self.evictions]
+        bound_names = self.cluster.bound.names if self.cluster.bound is not None else ()
+        pods = [bound_names[e.row] if e.bound else self.workload.names[e.row] for e in self.evictions]
         return pd.DataFrame(
             {
                 "pod": np.array(pods, dtype=object),
@@ -576,26 +576,26 @@ class Placement:
         InputError
             If the indices are not in ascending order.
         """
-        retrace = Retrace(self, self._empty(self.policy))
-        known = 0
+        replayer = PlacementReplay(self, self._initial_snapshot(self.policy))
+        previous = 0
         for number in numbers:
-            if number < known:
-                raise InputError(f"arrival {number} comes after {known}: expected numbers in ascending order")
-            known = number
-            snapshot = retrace.before(number)
-            snapshot.search_start = self._start_of(number)
+            if number < previous:
+                raise InputError(f"arrival {number} comes after {previous}: expected numbers in ascending order")
+            previous = number
+            snapshot = replayer.before(number)
+            snapshot.search_start = self._search_start(number)
             yield self.effective_policy.judge(snapshot, int(self.arrival[number]), seed=self.seed, ties=self.ties)
 
     @cached_property
     def first_rows(self) -> Ints:
         """int64[P]: the node row on which each pod was placed at arrival, even if it was preempted later."""
-        where = self.node_rows.copy()
+        rows = self.node_rows.copy()
         for eviction in self.evictions:
             if not eviction.bound:
-                where[eviction.row] = eviction.node_row
-        return where
+                rows[eviction.row] = eviction.node_row
+        return rows
 
-    def snapshot(self, before: int | None = None, policy: Policy | None = None) -> Snapshot:
+    def snapshot(self, before: int | None = None, policy: Policy | None = None) -> SchedulingSnapshot:
         """Rebuild the scheduler's view of the cluster at one point of the run.
 
         Parameters
@@ -610,14 +610,14 @@ class Placement:
         Snapshot
             A new snapshot. Its pods are those of the workload, in workload order.
         """
-        snapshot = self._fill(self._empty(self.policy if policy is None else policy), before)
-        snapshot.search_start = 0 if before is None else self._start_of(before)
+        snapshot = self._advance(self._initial_snapshot(self.policy if policy is None else policy), before)
+        snapshot.search_start = 0 if before is None else self._search_start(before)
         return snapshot
 
-    def _start_of(self, number: int) -> int:
+    def _search_start(self, number: int) -> int:
         return 0 if self.starts is None or number >= len(self) else int(self.starts[number])
 
-    def _empty(self, policy: Policy) -> Snapshot:
+    def _initial_snapshot(self, policy: Policy) -> SchedulingSnapshot:
         snapshot = self._effective(policy).snapshot(self._nodes, self._pods)
         snapshot.seed = self.seed
         return snapshot
@@ -644,7 +644,7 @@ class Placement:
         """
         from k8slab.experiments.scheduling.explanation import Explanation
 
-        row = self._row_of(pod)
+        row = self._pod_row(pod)
         return Explanation.of(self, row, int(self._arrival_of[row]))
 
     def diff(self, other: Placement) -> Difference:
@@ -701,17 +701,17 @@ class Placement:
             Placed pods are bound, unschedulable and preempted pods are pending, and departed pods are absent.
         """
         schema = self.schema
-        state = _as_asked_for(self.cluster, self.workload).new_state(schema)
+        state = _with_host_names_if_needed(self.cluster, self.workload).new_state(schema)
         # Nominated pods are already pending in the state.
         rows = np.array([state.pod_row(name) for name in self.workload.names], dtype=np.int64)
         rows[rows < 0] = self.workload.take(rows < 0).add_to(state)
-        lost = [eviction.row for eviction in self.evictions if eviction.bound]
-        if lost:
+        preempted = [eviction.row for eviction in self.evictions if eviction.bound]
+        if preempted:
             # Controllers recreate preempted pods, so they become pending.
-            state.unbind(np.array(lost))
-        gone = np.flatnonzero(self.rows_at_end != self.node_rows)
-        if len(gone):
-            state.remove_pods(rows[gone])
+            state.unbind(np.array(preempted))
+        departed = np.flatnonzero(self.rows_at_end != self.node_rows)
+        if len(departed):
+            state.remove_pods(rows[departed])
         placed = self.arrival[self.rows_at_end[self.arrival] >= 0]
         devices = None if self.devices is None else self.devices[placed]
         state.bind(rows[placed], self.node_rows[placed], devices=devices, force=self.policy.may_overfill)
@@ -744,8 +744,8 @@ class Placement:
     def __repr__(self) -> str:
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
         pods, nodes = counted(len(self), "pod"), counted(used, "node")
-        there = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} running at the end"
-        return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{there}>"
+        remaining = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} running at the end"
+        return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{remaining}>"
 
     def _repr_html_(self) -> str:
         allocated = "".join(
@@ -765,7 +765,7 @@ class Placement:
 
     @cached_property
     def _columns(self) -> tuple[NodeColumns, PodColumns]:
-        return columns(self.cluster, self.workload)
+        return build_columns(self.cluster, self.workload)
 
     @cached_property
     def _arrival_of(self) -> Ints:
@@ -783,12 +783,12 @@ class Placement:
         """The pod columns in workload order, regardless of the arrival order."""
         return self._columns[1]
 
-    def _row_of(self, pod: str | int) -> int:
+    def _pod_row(self, pod: str | int) -> int:
         if isinstance(pod, str):
             row = self.workload.names.row(pod)
             if row < 0:
-                few = self.workload.names[: min(len(self), 20_000)]
-                raise UnknownName("pod", pod, few)
+                candidates = self.workload.names[: min(len(self), 20_000)]
+                raise UnknownName("pod", pod, candidates)
             return row
         if not is_integer(pod):
             raise InputError(f"pod is {pod!r}; expected a pod name or a row in the workload")
@@ -797,7 +797,7 @@ class Placement:
         return int(pod)
 
 
-def _distinct(rows: Ints) -> tuple[Ints, Ints, Ints]:
+def _distinct_rows(rows: Ints) -> tuple[Ints, Ints, Ints]:
     """Return the distinct rows in order of first appearance, with the first index and the count of each."""
     shapes, first, counts = np.unique(rows, axis=0, return_index=True, return_counts=True)
     order = np.argsort(first)

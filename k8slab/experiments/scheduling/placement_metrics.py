@@ -45,15 +45,15 @@ class Measurement:
 
 def measured_resources(cluster: Cluster) -> list[str]:
     """The resources that have metrics: all that the cluster provides, except the pod limit."""
-    return [name for name, has in zip(cluster.schema.names, cluster.totals(), strict=True) if has and name != PODS]
+    return [name for name, total in zip(cluster.schema.names, cluster.totals(), strict=True) if total and name != PODS]
 
 
 def dominant_resource(cluster: Cluster, workload: Workload) -> str:
     """The resource with the highest ratio of workload requests to cluster capacity."""
     names = measured_resources(cluster)
-    asked = dict(zip(workload.schema.names, workload.totals().tolist(), strict=True))
-    has = dict(zip(cluster.schema.names, cluster.totals().tolist(), strict=True))
-    return max(names, key=lambda name: asked.get(name, 0) / has[name], default=cluster.schema.names[0])
+    requests = dict(zip(workload.schema.names, workload.totals().tolist(), strict=True))
+    total = dict(zip(cluster.schema.names, cluster.totals().tolist(), strict=True))
+    return max(names, key=lambda name: requests.get(name, 0) / total[name], default=cluster.schema.names[0])
 
 
 def measure(placement: Placement, metrics: Metrics) -> Measurement:
@@ -62,9 +62,9 @@ def measure(placement: Placement, metrics: Metrics) -> Measurement:
     row = measured_row(placement, metrics, requested)
     names = measured_resources(placement.cluster)
     rows = np.array([placement.schema.index(name) for name in names], dtype=np.int64)
-    tightest = names.index(dominant_resource(placement.cluster, placement.workload))
+    dominant_row = names.index(dominant_resource(placement.cluster, placement.workload))
     capacity = placement.allocatable.sum(axis=1)[rows]
-    curve = _curve(placement, rows, requested[rows].sum(axis=1), capacity, tightest)
+    curve = _curve(placement, rows, requested[rows].sum(axis=1), capacity, dominant_row)
     return Measurement(row, curve, placement.seconds)
 
 
@@ -117,8 +117,8 @@ def _metric(name: str, function: Callable[[Placement], float], placement: Placem
 
 def _shares(column: str, names: Sequence[str], amounts: Ints, capacity: Ints) -> dict[str, float]:
     return {
-        column.format(stem_of(name)): round(100.0 * amount / has, 6)
-        for name, amount, has in zip(names, amounts.tolist(), capacity.tolist(), strict=True)
+        column.format(stem_of(name)): round(100.0 * amount / total, 6)
+        for name, amount, total in zip(names, amounts.tolist(), capacity.tolist(), strict=True)
     }
 
 
@@ -155,7 +155,7 @@ def _consolidation(placement: Placement) -> dict[str, float]:
     return {"workload_nodes": len(used), "idle_node_capacity_percent": round(100.0 * idle, 6)}
 
 
-def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, tightest: int) -> Floats:
+def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, dominant_row: int) -> Floats:
     """Return the allocation curve, float64[1 + R, CURVE_POINTS].
 
     Row 0 is the arrived demand for the dominant resource, and the other rows are the allocation of each resource, all
@@ -164,37 +164,37 @@ def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, ti
     rows : int64[R]  the rows of the measured resources in the placement's schema
     requested, capacity : int64[R]  cluster totals at the end
     """
-    came = placement.workload.with_schema(placement.schema).requests[:, rows][placement.arrival]
+    requests = placement.workload.with_schema(placement.schema).requests[:, rows][placement.arrival]
     placed = (placement.node_rows[placement.arrival] >= 0)[:, None]
-    arrived, taken = np.zeros(len(came) + 1, dtype=np.int64), np.zeros((len(came) + 1, len(capacity)), dtype=np.int64)
-    np.cumsum(came[:, tightest], out=arrived[1:])
-    taken[1:] = came * placed
+    arrived, allocation = np.zeros(len(requests) + 1, dtype=np.int64), np.zeros((len(requests) + 1, len(capacity)), dtype=np.int64)
+    np.cumsum(requests[:, dominant_row], out=arrived[1:])
+    allocation[1:] = requests * placed
     if placement.departures is not None:
-        left = placement.departures[placement.arrival]
-        np.subtract.at(taken, left[left >= 0], (came * placed)[left >= 0])
+        departs_at = placement.departures[placement.arrival]
+        np.subtract.at(allocation, departs_at[departs_at >= 0], (requests * placed)[departs_at >= 0])
     if placement.evictions:
-        _count_evictions(placement, rows, taken)
-    np.cumsum(taken, axis=0, out=taken)
+        _count_evictions(placement, rows, allocation)
+    np.cumsum(allocation, axis=0, out=allocation)
     grid = np.linspace(0.0, float(arrived[-1]), CURVE_POINTS)
     # Without interpolation, a policy that places every pod would appear to lag by half a pod.
-    allocated = np.stack([np.interp(grid, arrived, amount) for amount in taken.T])
+    allocated = np.stack([np.interp(grid, arrived, amount) for amount in allocation.T])
     # Add the initial allocation: the final total minus the net change.
-    allocated += (requested - taken[-1])[:, None]
-    return np.round(100.0 * np.vstack([grid / capacity[tightest], allocated / capacity[:, None]]), 6)
+    allocated += (requested - allocation[-1])[:, None]
+    return np.round(100.0 * np.vstack([grid / capacity[dominant_row], allocated / capacity[:, None]]), 6)
 
 
-def _count_evictions(placement: Placement, rows: Ints, taken: Ints) -> None:
+def _count_evictions(placement: Placement, rows: Ints, allocation: Ints) -> None:
     """Add each victim to `allocation` (int64[P + 1, R]) until its eviction, since `node_rows` omits victims."""
-    arrived_as = np.argsort(placement.arrival)
+    arrival_index = np.argsort(placement.arrival)
     for pods, bound in (placement.cluster.bound, True), (placement.workload, False):
-        gone = [eviction for eviction in placement.evictions if eviction.bound == bound]
-        if pods is None or not gone:
+        evictions = [eviction for eviction in placement.evictions if eviction.bound == bound]
+        if pods is None or not evictions:
             continue
-        victims = np.array([eviction.row for eviction in gone])
-        asked = pods.with_schema(placement.schema).requests[victims][:, rows]
-        np.subtract.at(taken, [eviction.by + 1 for eviction in gone], asked)
+        victims = np.array([eviction.row for eviction in evictions])
+        requests = pods.with_schema(placement.schema).requests[victims][:, rows]
+        np.subtract.at(allocation, [eviction.by + 1 for eviction in evictions], requests)
         if not bound:
-            np.add.at(taken, arrived_as[victims] + 1, asked)
+            np.add.at(allocation, arrival_index[victims] + 1, requests)
 
 
 def curves_frame(runs: Sequence[Measurement], names: Sequence[str]) -> pd.DataFrame:

@@ -23,10 +23,10 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.resources import PODS, unit_of
-from k8slab.experiments.scheduling.constraints import Constraint, Lifted
-from k8slab.experiments.scheduling.relaxed_pod import RelaxedPod, as_it_is
+from k8slab.experiments.scheduling.constraints import Constraint, Relaxation
+from k8slab.experiments.scheduling.relaxed_pod import RelaxedPod, current_node_columns
 from k8slab.policies.plugins import InterPodAffinity, PodTopologySpread
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.units import counted, format_amount, joined
 
 if TYPE_CHECKING:
@@ -35,12 +35,12 @@ if TYPE_CHECKING:
     from k8slab.policies import Policy
 
 # The largest number of constraints in one change.
-MOST: Final = 4
+MAX_CONSTRAINTS: Final = 4
 # The search budget in relaxations. Only pods with many coupled constraints reach it.
-TRIED: Final = 300
+MAX_EVALUATIONS: Final = 300
 # The filters that must run on each relaxation. The rejections of all other filters are precomputed.
-_RELATING: Final = (PodTopologySpread, InterPodAffinity)
-_SHOWN: Final = 3
+_COUPLED_FILTERS: Final = (PodTopologySpread, InterPodAffinity)
+_MAX_SHOWN: Final = 3
 
 
 @dataclass(frozen=True, eq=False)
@@ -73,11 +73,11 @@ class Change:
     @property
     def text(self) -> str:
         """The change as a clause, such as "it tolerated {dedicated: gpu} and it requested 500m less cpu"."""
-        told = joined(self._lifted(item) for item in self.constraints)
+        clauses = joined(self._clause(item) for item in self.constraints)
         more = len(self.nodes) - self.enough
-        return f"{told} (a larger change is needed on {more:,} of them)" if more else told
+        return f"{clauses} (a larger change is needed on {more:,} of them)" if more else clauses
 
-    def _lifted(self, item: Constraint) -> str:
+    def _clause(self, item: Constraint) -> str:
         if not item.resource:
             return item.lifted
         cut = self.cuts[item.resource]
@@ -89,7 +89,7 @@ class Change:
     def where(self) -> str:
         """The nodes that become feasible as text, best first, such as "3 nodes (a, b, c)"."""
         names = dict.fromkeys([self.best, *self.nodes])
-        few = [*names][:_SHOWN]
+        few = [*names][:_MAX_SHOWN]
         return f"{counted(len(names), 'node')} ({', '.join(few)}{', ...' if len(names) > len(few) else ''})"
 
 
@@ -159,24 +159,24 @@ class SmallestChange:
         if not self.nodes:
             return f"{self.pod} cannot run: there are no nodes."
         if not self.changes:
-            return f"No change of up to {MOST} constraints {self._none_known}"
+            return f"No change of up to {MAX_CONSTRAINTS} constraints {self._no_change_text}"
         if not self.size:
             return f"{self.pod} needs no change: it already fits on {self.changes[0].where}."
-        told = [f"on {change.where} if {change.text}" for change in self.changes[:_SHOWN]]
-        rest = len(self.changes) - len(told)
+        options = [f"on {change.where} if {change.text}" for change in self.changes[:_MAX_SHOWN]]
+        rest = len(self.changes) - len(options)
         more = f" See .frame for {counted(rest, 'more change')} of the same size." if rest else ""
-        return f"{self.pod} would run {'; or '.join(told)}.{more}{'' if self.complete else self._broken_off}"
+        return f"{self.pod} would run {'; or '.join(options)}.{more}{'' if self.complete else self._truncation_text}"
 
     @property
-    def _none_known(self) -> str:
+    def _no_change_text(self) -> str:
         if not self.complete:
-            return f"was found that would let {self.pod} run.{self._broken_off}"
-        least = f" Each node needs at least {self.fewest} constraints relaxed." if self.fewest > MOST else ""
+            return f"was found that would let {self.pod} run.{self._truncation_text}"
+        least = f" Each node needs at least {self.fewest} constraints relaxed." if self.fewest > MAX_CONSTRAINTS else ""
         return f"would let {self.pod} run.{least}"
 
     @property
-    def _broken_off(self) -> str:
-        return f" The search stopped after {TRIED:,} combinations, so other changes may exist."
+    def _truncation_text(self) -> str:
+        return f" The search stopped after {MAX_EVALUATIONS:,} combinations, so other changes may exist."
 
     def __repr__(self) -> str:
         return f"<SmallestChange {self.text}>"
@@ -192,61 +192,61 @@ class SmallestChange:
 def smallest_change(policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> SmallestChange:
     """Return all smallest sets of constraints to relax so that the pod in row `pod` of `pods` fits a node.
 
-    `Constraint` defines what relaxing means. Sets of up to `MOST` constraints are tried. The other rows of `pods` are
+    `Constraint` defines what relaxing means. Sets of up to `MAX_CONSTRAINTS` constraints are tried. The other rows of `pods` are
     ignored, no pod is preempted, and the inputs are not modified. Raises PluginError if a custom plugin fails.
     """
-    return _Search(RelaxedPod(policy.for_pod(pods, pod), nodes, pods, pod)).run(policy.name)
+    return _RelaxationSearch(RelaxedPod(policy.for_pod(pods, pod), nodes, pods, pod)).run(policy.name)
 
 
-def smallest_change_on(policy: Policy, snapshot: Snapshot, pod: int) -> SmallestChange:
+def smallest_change_on(policy: Policy, snapshot: SchedulingSnapshot, pod: int) -> SmallestChange:
     """Run `smallest_change` on the current state of a snapshot."""
-    return smallest_change(policy, as_it_is(snapshot, pod), snapshot.pods, pod)
+    return smallest_change(policy, current_node_columns(snapshot, pod), snapshot.pods, pod)
 
 
-class _Search:
+class _RelaxationSearch:
     """Tries sets of constraints in order of size until one makes a node feasible."""
 
     def __init__(self, relaxed: RelaxedPod) -> None:
         self._relaxed = relaxed
         self._order = {item: number for number, item in enumerate(relaxed.constraints.all)}
-        self._alive = np.flatnonzero(relaxed.nodes.alive)
-        self._needs = self._needed()
-        self._groups: dict[Lifted, list[int]] = {}
-        for row in self._alive.tolist():
-            if len(self._needs[row]) <= MOST:
-                self._groups.setdefault(frozenset(self._needs[row]), []).append(row)
-        self._together = self._hang_together()
-        self._hanging = frozenset((*self._together, *self._decide_who_counts()))
-        self._independent = frozenset(self._order) - self._hanging
-        self._extras = self._may_help_elsewhere()
-        self._asked_before = relaxed.asked
+        self._live_rows = np.flatnonzero(relaxed.nodes.alive)
+        self._blockers = self._find_blockers()
+        self._groups: dict[Relaxation, list[int]] = {}
+        for row in self._live_rows.tolist():
+            if len(self._blockers[row]) <= MAX_CONSTRAINTS:
+                self._groups.setdefault(frozenset(self._blockers[row]), []).append(row)
+        self._inter_pod = self._find_inter_pod()
+        self._coupled = frozenset((*self._inter_pod, *self._find_spread_inputs()))
+        self._independent = frozenset(self._order) - self._coupled
+        self._extras = self._find_extras()
+        self._initial_evaluations = relaxed.evaluations
 
     def run(self, policy: str) -> SmallestChange:
         """Run the search. `policy` is the policy name for the result."""
         relaxed, changes, complete = self._relaxed, [], True
-        for size in range(MOST + 1):
+        for size in range(MAX_CONSTRAINTS + 1):
             candidates, complete = self._candidates(size)
-            opened = ((lifted, self._opened(lifted)) for lifted in candidates)
-            changes = [self._change(lifted, rows) for lifted, rows in opened if len(rows)]
+            outcomes = ((relaxation, self._feasible_rows(relaxation)) for relaxation in candidates)
+            changes = [self._change(relaxation, rows) for relaxation, rows in outcomes if len(rows)]
             if changes or not complete:
                 break
-        changes.sort(key=lambda change: (-len(change.nodes), change.share, self._numbers(change.constraints)))
-        fewest = min((len(self._needs[row]) for row in self._alive.tolist()), default=0)
-        found = SmallestChange(relaxed.name, policy, tuple(changes), len(self._alive), fewest, complete)
+        changes.sort(key=lambda change: (-len(change.nodes), change.share, self._positions(change.constraints)))
+        fewest = min((len(self._blockers[row]) for row in self._live_rows.tolist()), default=0)
+        result = SmallestChange(relaxed.name, policy, tuple(changes), len(self._live_rows), fewest, complete)
         if changes:
             first = changes[0]
-            held = relaxed.holds(frozenset(first.constraints), relaxed.nodes.names.row(first.best))
-            assert held, f"the policy's filters reject {first.best} despite the change: {found.text}"
-        return found
+            verified = relaxed.fits_node(frozenset(first.constraints), relaxed.nodes.names.row(first.best))
+            assert verified, f"the policy's filters reject {first.best} despite the change: {result.text}"
+        return result
 
-    def _numbers(self, constraints: Iterable[Constraint]) -> list[int]:
+    def _positions(self, constraints: Iterable[Constraint]) -> list[int]:
         return sorted(self._order[item] for item in constraints)
 
-    def _change(self, lifted: Lifted, rows: Ints) -> Change:
-        constraints = tuple(sorted(lifted, key=lambda item: self._order[item]))
+    def _change(self, relaxation: Relaxation, rows: Ints) -> Change:
+        constraints = tuple(sorted(relaxation, key=lambda item: self._order[item]))
         schema, relaxed = self._relaxed.nodes.schema, self._relaxed
         resources = [schema.index(item.resource) for item in constraints if item.resource]
-        cuts = relaxed.cuts[resources][:, rows]
+        cuts = relaxed.reductions[resources][:, rows]
         parts = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
         parts[[schema.names[row] == PODS for row in resources]] = 0.0
         shares = parts.sum(axis=0)
@@ -263,79 +263,79 @@ class _Search:
 
     # -- independent constraints -------------------------------------------------------
 
-    def _needed(self) -> list[set[Constraint]]:
+    def _find_blockers(self) -> list[set[Constraint]]:
         """Return, for each node row, the constraints that reject it whichever others are relaxed."""
-        needs: list[set[Constraint]] = [set() for _ in range(len(self._relaxed.nodes))]
-        for item, rows in self._relaxed.refusals.items():
+        blockers: list[set[Constraint]] = [set() for _ in range(len(self._relaxed.nodes))]
+        for item, rows in self._relaxed.rejections.items():
             for row in rows.tolist():
-                needs[row].add(item)
-        near = np.array([row for row in self._alive.tolist() if len(needs[row]) <= MOST], dtype=np.int64)
-        for item, rows in self._relaxed.refused_by_users(near):
+                blockers[row].add(item)
+        candidates = np.array([row for row in self._live_rows.tolist() if len(blockers[row]) <= MAX_CONSTRAINTS], dtype=np.int64)
+        for item, rows in self._relaxed.custom_filter_rejections(candidates):
             for row in rows.tolist():
-                needs[row].add(item)
-        return needs
+                blockers[row].add(item)
+        return blockers
 
     # -- coupled constraints ------------------------------------------------------------
 
-    def _hang_together(self) -> list[Constraint]:
+    def _find_inter_pod(self) -> list[Constraint]:
         """Return the constraints whose result depends on which other constraints are relaxed."""
-        found = self._relaxed.constraints
+        constraints = self._relaxed.constraints
         kinds = ["spread", "default spread", "affinity"]
-        if found.promised:
+        if constraints.matched_by_nominated:
             # A kube-scheduler quirk: the terms of nominated pods apply only if some other term must be checked.
             kinds += ["anti-affinity", "existing anti-affinity"]
-        return found.of_kind(*kinds)
+        return constraints.of_kind(*kinds)
 
-    def _decide_who_counts(self) -> list[Constraint]:
+    def _find_spread_inputs(self) -> list[Constraint]:
         """Return the constraints that determine which nodes the pod's spread constraints count."""
-        found = self._relaxed.constraints
-        spread = [item.value for item in found.of_kind("spread", "default spread")]
+        constraints = self._relaxed.constraints
+        spread = [item.value for item in constraints.of_kind("spread", "default spread")]
         labels = ["node selector", "node affinity"] if any(item.honor_affinity for item in spread) else []
         taints = ["taint"] if any(item.honor_taints for item in spread) else []
-        return found.of_kind(*labels, *taints)
+        return constraints.of_kind(*labels, *taints)
 
-    def _may_help_elsewhere(self) -> list[Constraint]:
+    def _find_extras(self) -> list[Constraint]:
         """Return the constraints whose relaxation can make nodes feasible that they do not reject themselves.
 
         When a spread constraint counts more nodes, the minimum per domain can rise only through nodes with matching
         pods, whereas any node can add a domain.
         """
-        deciding = self._hanging.difference(self._together)
-        rows = self._relaxed.rows_that_may_count.tolist() if deciding else []
-        keeping = [self._needs[row] & deciding for row in rows]
-        helpful = {item for need in keeping if len(need) <= MOST for item in need}
-        return sorted({*self._together, *helpful}, key=lambda item: self._order[item])
+        spread_inputs = self._coupled.difference(self._inter_pod)
+        rows = self._relaxed.spread_relevant_rows.tolist() if spread_inputs else []
+        excluding = [self._blockers[row] & spread_inputs for row in rows]
+        helpful = {item for required in excluding if len(required) <= MAX_CONSTRAINTS for item in required}
+        return sorted({*self._inter_pod, *helpful}, key=lambda item: self._order[item])
 
     # -- sets of one size ------------------------------------------------------------------
 
-    def _candidates(self, size: int) -> tuple[list[Lifted], bool]:
+    def _candidates(self, size: int) -> tuple[list[Relaxation], bool]:
         """Return the candidate sets of one size, and whether the budget allowed all of them."""
-        found: dict[Lifted, None] = {}
-        unknown: dict[Lifted, None] = {}
-        left, complete = TRIED - (self._relaxed.asked - self._asked_before), True
-        for lifted in self._sets(size):
-            key = self._key(lifted)
-            if key not in unknown and not self._relaxed.knows(key):
-                if len(unknown) == left:
+        candidates: dict[Relaxation, None] = {}
+        unevaluated: dict[Relaxation, None] = {}
+        budget, complete = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations), True
+        for relaxation in self._sets(size):
+            key = self._key(relaxation)
+            if key not in unevaluated and not self._relaxed.is_evaluated(key):
+                if len(unevaluated) == budget:
                     complete = False
                     break
-                unknown[key] = None
-            found[lifted] = None
-        self._relaxed.ask(list(unknown), _RELATING)
-        return list(found), complete
+                unevaluated[key] = None
+            candidates[relaxation] = None
+        self._relaxed.evaluate(list(unevaluated), _COUPLED_FILTERS)
+        return list(candidates), complete
 
-    def _sets(self, size: int) -> Iterator[Lifted]:
-        for need in sorted(self._groups, key=lambda need: (len(need) != size, -len(self._groups[need]))):
-            if len(need) <= size:
-                others = [item for item in self._extras if item not in need]
-                yield from (need.union(extra) for extra in combinations(others, size - len(need)))
+    def _sets(self, size: int) -> Iterator[Relaxation]:
+        for required in sorted(self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))):
+            if len(required) <= size:
+                others = [item for item in self._extras if item not in required]
+                yield from (required.union(extra) for extra in combinations(others, size - len(required)))
 
-    def _key(self, lifted: Lifted) -> Lifted:
+    def _key(self, relaxation: Relaxation) -> Relaxation:
         """Return the relaxation to evaluate for a set. Sets that differ only in independent constraints share it."""
-        return self._independent | (lifted & self._hanging)
+        return self._independent | (relaxation & self._coupled)
 
-    def _opened(self, lifted: Lifted) -> Ints:
+    def _feasible_rows(self, relaxation: Relaxation) -> Ints:
         """Return the rows of the nodes that a relaxation makes feasible."""
-        parts = (frozenset(part) for size in range(len(lifted) + 1) for part in combinations(lifted, size))
+        parts = (frozenset(part) for size in range(len(relaxation) + 1) for part in combinations(relaxation, size))
         rows = np.array(sorted(row for part in parts for row in self._groups.get(part, ())), dtype=np.int64)
-        return np.asarray(rows[self._relaxed.verdict(self._key(lifted))[rows]])
+        return np.asarray(rows[self._relaxed.feasible_nodes(self._key(relaxation))[rows]])

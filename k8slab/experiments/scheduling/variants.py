@@ -22,10 +22,10 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.scheduling.placement import (
     Placement,
+    build_columns,
     check_inputs,
     checked_departures,
     checked_order,
-    columns,
     place_columns,
 )
 from k8slab.experiments.scheduling.placement_metrics import measured_row
@@ -115,19 +115,19 @@ class WhatIf:
             Package versions, input hashes, arrival order, departures, and the policy, seed and changes of each variant.
         """
         first = next(iter(self.placements.values()))
-        told = {}
+        entries = {}
         for name, placement in self.placements.items():
             changes = self.variants[name]
-            scaled = {"requests": _plain(changes["requests"])} if "requests" in changes else {}
-            told[name] = {
+            scaled = {"requests": _factors_to_json(changes["requests"])} if "requests" in changes else {}
+            entries[name] = {
                 "policy": placement.policy.arguments(), "seed": placement.seed, "ties": placement.ties,
                 "workload_sha256": placement.workload.content_hash(), "gpu_model": placement.gpu_model, **scaled,
             }  # fmt: skip
         order = None if first.order is None else first.order.tolist()
-        left = None if first.departures is None else first.departures.tolist()
+        departures = None if first.departures is None else first.departures.tolist()
         return {
             "versions": manifests.versions(), **manifests.inputs(first.cluster, first.workload),
-            "order": order, "departures": left, "variants": told,
+            "order": order, "departures": departures, "variants": entries,
         }  # fmt: skip
 
     def __repr__(self) -> str:
@@ -136,9 +136,9 @@ class WhatIf:
 
     def _repr_html_(self) -> str:
         first = next(iter(self.placements))
-        what = f"<p>{len(self)} variants; <code>moved</code> counts pods whose node differs from {escape(first)}.</p>"
+        caption = f"<p>{len(self)} variants; <code>moved</code> counts pods whose node differs from {escape(first)}.</p>"
         table: str = self.frame.to_html(index=False, float_format=lambda value: f"{value:.1f}")
-        return what + table
+        return caption + table
 
 
 def what_if(
@@ -214,13 +214,13 @@ def what_if(
     check_inputs(cluster, workload)
     chosen = as_policy(policy)
     emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
-    plan = _Plan.of(
+    plan = _VariantPlan.build(
         cluster, workload, variants, chosen, check_seed(seed), ties, order, departures,
         check_gpu_model(gpu_model),
     )  # fmt: skip
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
-    done: dict[str, _Done] = {}
+    done: dict[str, _VariantResult] = {}
     try:
         with progress_bar("what if", len(plan.cases), show=progress is not False) as bar:
             plan.execute(workers or os.cpu_count() or 1, bar, done)
@@ -233,7 +233,7 @@ def what_if(
 
 
 @dataclass(frozen=True)
-class _Case:
+class _VariantInputs:
     """The inputs of one variant. Variants with equal requests share `workload` and `inputs`."""
 
     policy: Policy
@@ -241,11 +241,11 @@ class _Case:
     ties: Ties
     gpu_model: GpuModel
     workload: Workload
-    given: tuple[NodeColumns, PodColumns]
+    inputs: tuple[NodeColumns, PodColumns]
 
 
 @dataclass(frozen=True, eq=False)
-class _Done:
+class _VariantResult:
     """The placement and the metrics of one variant."""
 
     placement: Placement
@@ -253,15 +253,15 @@ class _Done:
 
 
 @dataclass(frozen=True, eq=False)
-class _Plan:
+class _VariantPlan:
     cluster: Cluster
     variants: Mapping[str, Changes]
     arrival: Ints | None
-    leave: Ints | None
-    cases: Mapping[str, _Case]
+    departures: Ints | None
+    cases: Mapping[str, _VariantInputs]
 
     @classmethod
-    def of(
+    def build(
         cls,
         cluster: Cluster,
         workload: Workload,
@@ -272,50 +272,50 @@ class _Plan:
         order: npt.ArrayLike | None,
         departures: npt.ArrayLike | None,
         gpu_model: GpuModel,
-    ) -> _Plan:
+    ) -> _VariantPlan:
         """Validate the variants and build their inputs. Raises InputError or UnknownName if one is invalid."""
         if not isinstance(variants, Mapping) or not variants:
             raise InputError(f"variants is {variants!r}; expected a non-empty mapping of names to changes")
         if not len(cluster):
             raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
         arrival = checked_order(order, len(workload))
-        leave = checked_departures(departures, arrival, len(workload))
+        departs_at = checked_departures(departures, arrival, len(workload))
         shared: dict[str, tuple[Workload, tuple[NodeColumns, PodColumns]]] = {}
         cases = {}
         for name, changes in variants.items():
-            _check(name, changes)
+            _check_changes(name, changes)
             factors = _factors(name, changes.get("requests", 1.0), workload)
             key = repr(sorted(factors.items()))
             if key not in shared:
-                scaled = _scaled(name, workload, factors)
-                shared[key] = scaled, columns(cluster, scaled, arrival)
+                scaled = _scale_requests(name, workload, factors)
+                shared[key] = scaled, build_columns(cluster, scaled, arrival)
             chosen = as_policy(changes.get("policy", policy))
             for plugin, weight in changes.get("weights", {}).items():
                 chosen = chosen.with_weight(plugin, weight)
             rule = changes.get("ties", ties)
             rule = chosen.ties if rule is None else check_ties(rule)
             model = check_gpu_model(changes.get("gpu_model", gpu_model))
-            cases[name] = _Case(chosen, check_seed(changes.get("seed", seed)), rule, model, *shared[key])
-        return cls(cluster, dict(variants), arrival, leave, cases)
+            cases[name] = _VariantInputs(chosen, check_seed(changes.get("seed", seed)), rule, model, *shared[key])
+        return cls(cluster, dict(variants), arrival, departs_at, cases)
 
-    def execute(self, workers: int, bar: ProgressBar, done: dict[str, _Done]) -> None:
+    def execute(self, workers: int, bar: ProgressBar, done: dict[str, _VariantResult]) -> None:
         """Add each variant to `done` when it finishes."""
         for name, result in run_in_threads(self._run, self.cases, workers, bar.tick):
             done[name] = result
             bar.advance()
 
-    def _run(self, name: str, checkpoint: Checkpoint) -> _Done:
+    def _run(self, name: str, checkpoint: Checkpoint) -> _VariantResult:
         checkpoint()
         case = self.cases[name]
         placement = place_columns(
-            self.cluster, case.workload, case.policy, case.given,
+            self.cluster, case.workload, case.policy, case.inputs,
             seed=case.seed, ties=case.ties, arrival=self.arrival, path=None, progress=checkpoint,
-            leave=self.leave, beside=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
+            departs_at=self.departures, other_pods=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
         )  # fmt: skip
         # Metrics are computed here so that they, too, use all cores.
-        return _Done(placement, measured_row(placement, {}))
+        return _VariantResult(placement, measured_row(placement, {}))
 
-    def result(self, done: Mapping[str, _Done]) -> WhatIf | None:
+    def result(self, done: Mapping[str, _VariantResult]) -> WhatIf | None:
         """Collect the finished variants in their declared order. Return None if none has finished."""
         names = [name for name in self.cases if name in done]
         if not names:
@@ -333,7 +333,7 @@ class _Plan:
         return WhatIf(self.variants, {name: done[name].placement for name in names}, pd.DataFrame(rows))
 
 
-def _check(name: str, changes: object) -> None:
+def _check_changes(name: str, changes: object) -> None:
     if not isinstance(changes, Mapping):
         raise InputError(f"variant {name!r} is {changes!r}; expected a mapping such as {{'seed': 1}}, or {{}}")
     for key in changes:
@@ -344,10 +344,10 @@ def _check(name: str, changes: object) -> None:
         raise InputError(f"variant {name!r}: weights is {weights!r}; expected a mapping of score names to weights")
 
 
-def _factors(name: str, given: Any, workload: Workload) -> dict[str, float]:
+def _factors(name: str, spec: Any, workload: Workload) -> dict[str, float]:
     """Return the scaling factor of each resource whose requests change."""
     names = [resource for resource in workload.schema.names if resource != PODS]
-    factors = given if isinstance(given, Mapping) else dict.fromkeys(names, given)
+    factors = spec if isinstance(spec, Mapping) else dict.fromkeys(names, spec)
     for resource, factor in factors.items():
         if resource not in names:
             raise UnknownName(f"resource of variant {name!r}", resource, names)
@@ -357,21 +357,21 @@ def _factors(name: str, given: Any, workload: Workload) -> dict[str, float]:
     return {resource: float(factor) for resource, factor in factors.items() if factor != 1}
 
 
-def _plain(given: Any) -> float | dict[str, float]:
+def _factors_to_json(spec: Any) -> float | dict[str, float]:
     """Convert request factors to JSON-compatible values."""
-    if isinstance(given, Mapping):
-        return {resource: float(factor) for resource, factor in given.items()}
-    return float(given)
+    if isinstance(spec, Mapping):
+        return {resource: float(factor) for resource, factor in spec.items()}
+    return float(spec)
 
 
-def _exact(factor: float) -> Fraction:
+def _simplest_fraction(factor: float) -> Fraction:
     """Return the simplest fraction that rounds to this float: 11/10 for 1.1, whose float is slightly larger."""
-    whole = Fraction(factor)
-    simpler = (whole.limit_denominator(10**digits) for digits in range(1, 17))
-    return next((near for near in simpler if float(near) == factor), whole)
+    exact = Fraction(factor)
+    simpler = (exact.limit_denominator(10**digits) for digits in range(1, 17))
+    return next((candidate for candidate in simpler if float(candidate) == factor), exact)
 
 
-def _scaled(name: str, workload: Workload, factors: Mapping[str, float]) -> Workload:
+def _scale_requests(name: str, workload: Workload, factors: Mapping[str, float]) -> Workload:
     """Return the workload with scaled requests. Raises InputError if an amount reaches 2**53."""
     from k8slab.datasets.tables.reader import LIMIT
 
@@ -380,14 +380,14 @@ def _scaled(name: str, workload: Workload, factors: Mapping[str, float]) -> Work
     requests = workload.requests.copy()
     for resource, factor in factors.items():
         row = workload.schema.index(resource)
-        times = _exact(factor)
-        amounts, where = np.unique(requests[:, row], return_inverse=True)
-        more = [-(-amount * times.numerator // times.denominator) for amount in amounts.tolist()]
-        if more and more[-1] >= LIMIT:
-            told = f"requests of {resource} times {factor:g} reach {more[-1]:.3g}"
-            raise InputError(f"variant {name!r}: {told}; expected less than 2^53")
-        requests[:, row] = np.array(more, dtype=np.int64)[where]
-    told = ", ".join(f"{resource} times {factor:g}" for resource, factor in factors.items())
-    return replace(workload, requests=requests, source=f"{workload.source}; requests of {told}")
+        ratio = _simplest_fraction(factor)
+        amounts, inverse = np.unique(requests[:, row], return_inverse=True)
+        scaled = [-(-amount * ratio.numerator // ratio.denominator) for amount in amounts.tolist()]
+        if scaled and scaled[-1] >= LIMIT:
+            description = f"requests of {resource} times {factor:g} reach {scaled[-1]:.3g}"
+            raise InputError(f"variant {name!r}: {description}; expected less than 2^53")
+        requests[:, row] = np.array(scaled, dtype=np.int64)[inverse]
+    description = ", ".join(f"{resource} times {factor:g}" for resource, factor in factors.items())
+    return replace(workload, requests=requests, source=f"{workload.source}; requests of {description}")
 
 

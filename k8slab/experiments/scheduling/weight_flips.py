@@ -55,39 +55,39 @@ def weight_flips(
         if not 0 <= factor < np.inf:
             raise InputError(f"weight factor {factor!r}: expected a number, 0 or more")
     profiles = placement.policy.profiles
-    scores = list(dict.fromkeys((score.name, float(weight)) for one in profiles for score, weight in one.scores))
+    scores = list(dict.fromkeys((score.name, float(weight)) for profile in profiles for score, weight in profile.scores))
     names = [name for name, _ in scores]
-    turned = np.zeros((len(names), len(factors)), dtype=np.int64)
-    looked = 0
+    flips = np.zeros((len(names), len(factors)), dtype=np.int64)
+    decisions = 0
     numbers = range(0, len(placement), every)
     with progress_bar("varying weights", len(numbers), show=progress) as bar:
-        for done, judged in enumerate(placement.replay(numbers)):
-            if judged.chosen >= 0:
-                looked += 1
-                used = [scores.index(pair) for pair in zip(judged.scores, judged.weights.tolist(), strict=True)]
-                turned[used] += _turned(judged, factors)
-            bar.reach(done + 1)
+        for done, evaluation in enumerate(placement.replay(numbers)):
+            if evaluation.chosen >= 0:
+                decisions += 1
+                used = [scores.index(pair) for pair in zip(evaluation.scores, evaluation.weights.tolist(), strict=True)]
+                flips[used] += _find_flips(evaluation, factors)
+            bar.set_completed(done + 1)
     rows = [(name, factor) for name in names for factor in factors]
-    flipped = turned.ravel()
+    flipped = flips.ravel()
     return pd.DataFrame(
         {
             "plugin": np.array([name for name, _ in rows], dtype=object),
             "weight": np.repeat([weight for _, weight in scores], len(factors)),
             "factor": np.array([float(factor) for _, factor in rows]),
-            "decisions": np.full(len(rows), looked, dtype=np.int64),
+            "decisions": np.full(len(rows), decisions, dtype=np.int64),
             "flipped": flipped,
-            "flipped_percent": 100.0 * flipped / max(looked, 1),
+            "flipped_percent": 100.0 * flipped / max(decisions, 1),
         }
     )
 
 
-def _turned(judged: Evaluation, factors: Sequence[float]) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
+def _find_flips(evaluation: Evaluation, factors: Sequence[float]) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
     """Return bool[scores, factors]: whether the chosen node would lose the highest total score."""
-    feasible, chosen = judged.feasible, judged.chosen
-    weighted = judged.weights[:, None] * judged.normalized
-    turned = np.zeros((len(weighted), len(factors)), dtype=np.bool_)
-    for place, own in enumerate(weighted):
+    feasible, chosen = evaluation.feasible, evaluation.chosen
+    weighted = evaluation.weights[:, None] * evaluation.normalized
+    flips = np.zeros((len(weighted), len(factors)), dtype=np.bool_)
+    for row, contribution in enumerate(weighted):
         for column, factor in enumerate(factors):
-            total = judged.total + (factor - 1.0) * own
-            turned[place, column] = total[chosen] < total[feasible].max()
-    return turned
+            total = evaluation.total + (factor - 1.0) * contribution
+            flips[row, column] = total[chosen] < total[feasible].max()
+    return flips

@@ -65,12 +65,12 @@ class _KernelCache(FunctionCache):
 
     def load_overload(self, sig: Any, target_context: Any) -> Any:
         try:
-            found = super().load_overload(sig, target_context)
+            overload = super().load_overload(sig, target_context)
         except Exception:  # a damaged data file
-            found = None
-        if found is None:
-            compile_notice.tell()
-        return found
+            overload = None
+        if overload is None:
+            compile_notice.notify()
+        return overload
 
     def save_overload(self, sig: Any, data: Any) -> None:
         with suppress(OSError):
@@ -81,4 +81,4 @@ class _NoCache(NullCache):
     """Stores nothing, but still announces each compilation."""
 
     def load_overload(self, sig: Any, target_context: Any) -> None:
-        compile_notice.tell()
+        compile_notice.notify()

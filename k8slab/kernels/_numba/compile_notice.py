@@ -8,25 +8,25 @@ from typing import Final
 
 MESSAGE: Final = "compiling kernels for the first time (5 to 30 s, once)"
 _listeners: list[Callable[[], None]] = []
-_told = False
+_notified = False
 
 
-def listen(listener: Callable[[], None]) -> None:
+def add_listener(listener: Callable[[], None]) -> None:
     """Register a callback that runs once, at the next kernel that is not in the disk cache."""
     _listeners.append(listener)
 
 
-def forget(listener: Callable[[], None]) -> None:
+def remove_listener(listener: Callable[[], None]) -> None:
     """Unregister a callback, if it is registered."""
     if listener in _listeners:
         _listeners.remove(listener)
 
 
-def tell() -> None:
+def notify() -> None:
     """Report a compilation to the listeners. Without listeners, print a notice once in an interactive session."""
-    global _told
-    if not (_listeners or _told) and (sys.stderr.isatty() or "ipykernel" in sys.modules):
+    global _notified
+    if not (_listeners or _notified) and (sys.stderr.isatty() or "ipykernel" in sys.modules):
         print(MESSAGE, file=sys.stderr, flush=True)
-    _told = True
+    _notified = True
     while _listeners:
         _listeners.pop()()

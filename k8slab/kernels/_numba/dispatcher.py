@@ -23,8 +23,8 @@ from numba.core.registry import CPUDispatcher
 from numba.core.types.misc import unliteral
 
 from k8slab.kernels._numba.pipeline import Pipeline
-from k8slab.kernels._numba.struct_passing import lent, owned
-from k8slab.kernels._numba.typing_cache import Typing
+from k8slab.kernels._numba.struct_passing import by_reference, by_value_type
+from k8slab.kernels._numba.typing_cache import CachingTypingContext
 
 
 class _Flags(compiler.Flags):
@@ -34,21 +34,21 @@ class _Flags(compiler.Flags):
     """
 
     __slots__ = ()
-    _one = hash(compiler.Flags())
+    _shared_hash = hash(compiler.Flags())
 
     def __hash__(self) -> int:
         # Numba hashes only the option names, so all flags have the same hash.
-        return self._one
+        return self._shared_hash
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, compiler.Flags):
             return NotImplemented
         # An option that neither side has set has its default value in both.
-        told = self._values.keys() | other._values.keys()
-        return self._values == other._values or all(getattr(self, name) == getattr(other, name) for name in told)
+        explicit = self._values.keys() | other._values.keys()
+        return self._values == other._values or all(getattr(self, name) == getattr(other, name) for name in explicit)
 
 
-class _Library(JITCodeLibrary):
+class _CalleeLibrary(JITCodeLibrary):
     """A code library that is only linked into callers, so it skips module optimization and code generation."""
 
     def _optimize_final_module(self) -> None:
@@ -60,22 +60,22 @@ class _Library(JITCodeLibrary):
 
 
 @contextmanager
-def _keeping_garbage() -> Iterator[None]:
+def _gc_paused() -> Iterator[None]:
     """Pause garbage collection, which saves a tenth of the compile time at a cost of 50 MB."""
-    looks = gc.isenabled()
+    was_enabled = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
-        if looks:
+        if was_enabled:
             gc.enable()
 
 
-class _Compiler(_FunctionCompiler):
+class _EntryCompiler(_FunctionCompiler):
     """Compiles a function that Python calls, without the C wrapper."""
 
     def _compile_core(self, args: Any, return_type: Any) -> Any:
-        with _keeping_garbage():
+        with _gc_paused():
             return self._compile(args, return_type, self._flags(), lambda: None)
 
     def _flags(self) -> Any:
@@ -86,18 +86,18 @@ class _Compiler(_FunctionCompiler):
 
     def _compile(self, args: Any, return_type: Any, flags: Any, make_library: Callable[[], Any]) -> Any:
         result = compiler.compile_extra(
-            Typing(self.targetdescr.typing_context), self.targetdescr.target_context, self.py_func,
+            CachingTypingContext(self.targetdescr.typing_context), self.targetdescr.target_context, self.py_func,
             args=args, return_type=return_type, flags=flags, locals=self.locals,
             library=make_library(), pipeline_class=self.pipeline_class,
         )  # fmt: skip
         # A reference can dangle after the function returns, so recompile to return the tuple by value.
-        given_back = owned(result.signature.return_type)
-        if given_back == result.signature.return_type:
+        by_value = by_value_type(result.signature.return_type)
+        if by_value == result.signature.return_type:
             return result
-        return self._compile(args, given_back, flags, make_library)
+        return self._compile(args, by_value, flags, make_library)
 
 
-class _CalledCompiler(_Compiler):
+class _CalleeCompiler(_EntryCompiler):
     """Compiles a function that only other compiled functions call."""
 
     def _compile_core(self, args: Any, return_type: Any) -> Any:
@@ -105,10 +105,10 @@ class _CalledCompiler(_Compiler):
         flags.no_cpython_wrapper = True
         flags.no_compile = True
         context = self.targetdescr.target_context
-        libraries: list[_Library] = []
+        libraries: list[_CalleeLibrary] = []
 
-        def library() -> _Library:
-            libraries.append(_Library(context.codegen(), self.py_func.__qualname__))
+        def library() -> _CalleeLibrary:
+            libraries.append(_CalleeLibrary(context.codegen(), self.py_func.__qualname__))
             return libraries[-1]
 
         result = self._compile(args, return_type, flags, library)
@@ -118,12 +118,12 @@ class _CalledCompiler(_Compiler):
         return result._replace(entry_point=entry)
 
 
-class _Called(CPUDispatcher):
+class _CalleeDispatcher(CPUDispatcher):
     """The dispatcher for calls from other kernels."""
 
     def __init__(self, function: Any, options: dict[str, Any]) -> None:
         super().__init__(function, targetoptions=options)
-        self._compiler = _CalledCompiler(function, self.targetdescr, options, {}, Pipeline)
+        self._compiler = _CalleeCompiler(function, self.targetdescr, options, {}, Pipeline)
 
     def add_overload(self, cres: Any) -> None:
         """Record an overload without registering it for calls from Python."""
@@ -136,14 +136,14 @@ class Kernel(CPUDispatcher):
     def __init__(self, function: Any, options: dict[str, Any]) -> None:
         super().__init__(function, targetoptions={**options, "nopython": True})
         options = self.targetoptions
-        self._compiler = _Compiler(function, self.targetdescr, options, {}, Pipeline)
-        self._called = _Called(function, options)
+        self._compiler = _EntryCompiler(function, self.targetdescr, options, {}, Pipeline)
+        self._callee = _CalleeDispatcher(function, options)
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
         """Type a call from another kernel, dropping literal types so that constants do not cause recompilation."""
-        plain = {name: lent(unliteral(value)) for name, value in dict(kws).items()}
-        return self._called.get_call_template(tuple(lent(unliteral(value)) for value in args), plain)
+        keyword_types = {name: by_reference(unliteral(value)) for name, value in dict(kws).items()}
+        return self._callee.get_call_template(tuple(by_reference(unliteral(value)) for value in args), keyword_types)
 
     def get_overload(self, sig: Any) -> Any:
         """Return the compiled function for a call from another kernel."""
-        return self._called.get_overload(sig)
+        return self._callee.get_overload(sig)

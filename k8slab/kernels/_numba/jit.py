@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from numba import njit, version_info
 
-_COUNTS: Final = "_nrt"
-_INLINED: Final = "forceinline"
+_REFCOUNT_OPTION: Final = "_nrt"
+_INLINE_OPTION: Final = "forceinline"
 # The `dispatcher` module depends on Numba internals. Untested versions use Numba's standard, slower compilation.
-_TRIED: Final = ((0, 68),)
+_TESTED_VERSIONS: Final = ((0, 68),)
 
 
 def kernel(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -18,17 +18,17 @@ def kernel(function: Callable[..., Any]) -> Callable[..., Any]:
 
     A kernel may call kernels in other files: the cache key covers all of them.
     """
-    return _cached(function, counts=True)
+    return _compile_cached(function, refcounts=True)
 
 
-def borrowing_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
+def no_refcount_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
     """Compile a kernel without reference counting. It must not allocate or retain arrays.
 
     Use this for kernels that pass NamedTuples of many arrays to each other. Each call would otherwise increment and
     decrement the count of every array, which makes FGD placement 2.7 times slower. The Numba option is private. If it
     is missing, the kernel is compiled with reference counting.
     """
-    return _cached(function, counts=False)
+    return _compile_cached(function, refcounts=False)
 
 
 def inlined_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -37,10 +37,10 @@ def inlined_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
     Use this for small kernels that take NamedTuples of arrays and run for every pod and tree level. A call copies
     seventy words for ten arrays, which adds up to a third of the time to place a pod.
     """
-    return _cached(function, counts=False, inlined=True)
+    return _compile_cached(function, refcounts=False, inlined=True)
 
 
-def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False) -> Callable[..., Any]:
+def _compile_cached(function: Callable[..., Any], *, refcounts: bool, inlined: bool = False) -> Callable[..., Any]:
     options: dict[str, Any] = {"error_model": "numpy", "nogil": True}
     try:
         from numba.core.options import DefaultOptions
@@ -51,7 +51,7 @@ def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False
         compiled = njit(**options)(function)
     else:
         # Always set explicitly: otherwise a kernel inherits these options from its caller.
-        private = {_COUNTS: counts, _INLINED: inlined}
+        private = {_REFCOUNT_OPTION: refcounts, _INLINE_OPTION: inlined}
         options |= {name: value for name, value in private.items() if hasattr(DefaultOptions, name)}
         compiled = _dispatcher(function, options, version_info.short)
         compiled._cache = cache_for(function)
@@ -60,7 +60,7 @@ def _cached(function: Callable[..., Any], *, counts: bool, inlined: bool = False
 
 
 def _dispatcher(function: Callable[..., Any], options: dict[str, Any], version: tuple[int, int]) -> Any:
-    if version not in _TRIED:
+    if version not in _TESTED_VERSIONS:
         return njit(**options)(function)
     from k8slab.kernels._numba.dispatcher import Kernel
 

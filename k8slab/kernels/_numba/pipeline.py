@@ -10,7 +10,7 @@ from numba.core.compiler_machinery import register_pass
 from numba.core.typed_passes import NativeLowering, NopythonRewrites
 from numba.core.untyped_passes import InlineClosureLikes, IRProcessing
 
-from k8slab.kernels._numba.struct_passing import Borrowing, LoweringOfLent
+from k8slab.kernels._numba.struct_passing import ReferenceArguments, ReferenceLowering
 
 
 @register_pass(mutates_CFG=True, analysis_only=False)
@@ -35,11 +35,11 @@ class _ArrayExpressions(NopythonRewrites):
 
     def run_pass(self, state: Any) -> bool:
         """Run the pass only if some call returns an array."""
-        made = (each.return_type for each in state.calltypes.values() if each is not None)
-        return any(isinstance(kind, types.Array) for kind in made) and bool(super().run_pass(state))
+        return_types = (each.return_type for each in state.calltypes.values() if each is not None)
+        return any(isinstance(kind, types.Array) for kind in return_types) and bool(super().run_pass(state))
 
 
-_OURS = {InlineClosureLikes: _Closures, NopythonRewrites: _ArrayExpressions, NativeLowering: LoweringOfLent}
+_REPLACEMENTS = {InlineClosureLikes: _Closures, NopythonRewrites: _ArrayExpressions, NativeLowering: ReferenceLowering}
 
 
 class Pipeline(CompilerBase):
@@ -48,7 +48,7 @@ class Pipeline(CompilerBase):
     def define_pipelines(self) -> list[Any]:
         """Return Numba's nopython pipeline with the replacement passes."""
         steps = DefaultPassBuilder.define_nopython_pipeline(self.state)
-        steps.passes = [(_OURS.get(step, step), told) for step, told in steps.passes]
-        steps.add_pass_after(Borrowing, IRProcessing)
+        steps.passes = [(_REPLACEMENTS.get(step, step), description) for step, description in steps.passes]
+        steps.add_pass_after(ReferenceArguments, IRProcessing)
         steps.finalize()
         return [steps]

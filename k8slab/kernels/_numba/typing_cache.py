@@ -13,7 +13,7 @@ from numba.core.types.misc import unliteral
 from numba.core.typing.context import Context
 
 
-class Typing(Context):
+class CachingTypingContext(Context):
     """A Numba typing context that caches resolved calls."""
 
     def __init__(self, context: Context) -> None:
@@ -24,14 +24,14 @@ class Typing(Context):
     def _resolve_user_function_type(self, func: Any, args: Any, kws: Any, literals: Any = None) -> Any:
         if kws or not isinstance(func, types.Function):
             return super()._resolve_user_function_type(func, args, kws, literals)
-        plain = tuple(unliteral(each) for each in args)
+        nonliteral = tuple(unliteral(each) for each in args)
         # For scalar arguments, literal types do not change the result.
-        args = plain if all(isinstance(each, types.Number | types.Boolean) for each in plain) else args
+        args = nonliteral if all(isinstance(each, types.Number | types.Boolean) for each in nonliteral) else args
         key = (func, args, ConfigStack.top_or_none())
         if key not in self.known_calls:
-            found = super()._resolve_user_function_type(func, args, kws, literals)
-            self.known_calls[key] = (found, func.get_impl_key(found))
-        found, implementation = self.known_calls[key]
+            signature = super()._resolve_user_function_type(func, args, kws, literals)
+            self.known_calls[key] = (signature, func.get_impl_key(signature))
+        signature, implementation = self.known_calls[key]
         # A resolution under other flags may have stored another implementation.
-        func._impl_keys[found.args] = implementation  # type: ignore[attr-defined]
-        return found
+        func._impl_keys[signature.args] = implementation  # type: ignore[attr-defined]
+        return signature

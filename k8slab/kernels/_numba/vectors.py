@@ -21,65 +21,65 @@ class Vector:
         self.value = value
 
     def __add__(self, other: Any) -> Vector:
-        return self._by("add", other)
+        return self._arithmetic("add", other)
 
     def __sub__(self, other: Any) -> Vector:
-        return self._by("sub", other)
+        return self._arithmetic("sub", other)
 
     def __mul__(self, other: Any) -> Vector:
-        return self._by("mul", other)
+        return self._arithmetic("mul", other)
 
     def __and__(self, other: Any) -> Vector:
-        return Vector(self.builder, self.builder.and_(self.value, self._like(other)))
+        return Vector(self.builder, self.builder.and_(self.value, self._operand(other)))
 
     def __or__(self, other: Any) -> Vector:
-        return Vector(self.builder, self.builder.or_(self.value, self._like(other)))
+        return Vector(self.builder, self.builder.or_(self.value, self._operand(other)))
 
     def __xor__(self, other: Any) -> Vector:
-        return Vector(self.builder, self.builder.xor(self.value, self._like(other)))
+        return Vector(self.builder, self.builder.xor(self.value, self._operand(other)))
 
     def __rshift__(self, bits: Any) -> Vector:
-        return Vector(self.builder, self.builder.ashr(self.value, self._like(bits)))
+        return Vector(self.builder, self.builder.ashr(self.value, self._operand(bits)))
 
-    def at_least(self, other: float) -> Vector:
+    def maximum(self, other: float) -> Vector:
         """Return the elementwise maximum with `other`."""
-        least, builder = self._like(other), self.builder
-        return Vector(builder, builder.select(builder.fcmp_ordered(">", self.value, least), self.value, least))
+        lower_bound, builder = self._operand(other), self.builder
+        return Vector(builder, builder.select(builder.fcmp_ordered(">", self.value, lower_bound), self.value, lower_bound))
 
-    def distance(self) -> Vector:
+    def absolute(self) -> Vector:
         """Return the absolute values."""
-        none, builder = self._like(0), self.builder
-        negative = builder.icmp_signed("<", self.value, none)
-        return Vector(builder, builder.select(negative, builder.sub(none, self.value), self.value))
+        zero, builder = self._operand(0), self.builder
+        negative = builder.icmp_signed("<", self.value, zero)
+        return Vector(builder, builder.select(negative, builder.sub(zero, self.value), self.value))
 
-    def whole(self) -> Vector:
+    def to_int32(self) -> Vector:
         """Convert float64 to int32, truncating toward zero."""
         return Vector(self.builder, self.builder.fptosi(self.value, ir.VectorType(INT32, self._count)))
 
-    def negative(self) -> Any:
+    def sign_mask(self) -> Any:
         """Return a bit mask of the negative elements."""
-        bits = self.builder.icmp_signed("<", self.value, self._like(0))
+        bits = self.builder.icmp_signed("<", self.value, self._operand(0))
         return self.builder.bitcast(bits, ir.IntType(self._count))
 
     def any_negative(self) -> Any:
         """Return one bit that is set if any element is negative."""
-        bits = self.negative()
+        bits = self.sign_mask()
         return self.builder.icmp_unsigned("!=", bits, ir.Constant(bits.type, 0))
 
-    def beside(self, other: Vector) -> Vector:
+    def concatenate(self, other: Vector) -> Vector:
         """Concatenate two vectors of equal length."""
-        every = ir.Constant(ir.VectorType(INT32, 2 * self._count), list(range(2 * self._count)))
-        return Vector(self.builder, self.builder.shuffle_vector(self.value, other.value, every))
+        indices = ir.Constant(ir.VectorType(INT32, 2 * self._count), list(range(2 * self._count)))
+        return Vector(self.builder, self.builder.shuffle_vector(self.value, other.value, indices))
 
     @property
     def _count(self) -> int:
         return int(self.value.type.count)
 
-    def _by(self, operation: str, other: Any) -> Vector:
+    def _arithmetic(self, operation: str, other: Any) -> Vector:
         kind = "f" if self.value.type.element == FLOAT64 else ""
-        return Vector(self.builder, getattr(self.builder, kind + operation)(self.value, self._like(other)))
+        return Vector(self.builder, getattr(self.builder, kind + operation)(self.value, self._operand(other)))
 
-    def _like(self, other: Any) -> Any:
+    def _operand(self, other: Any) -> Any:
         if isinstance(other, Vector):
             return other.value
         kind = self.value.type
@@ -95,7 +95,7 @@ def splat(builder: Any, number: Any, count: int) -> Vector:
     return Vector(builder, builder.shuffle_vector(first, first, ir.Constant(ir.VectorType(INT32, count), None)))
 
 
-class Rows:
+class RowAccessor:
     """Vector access to the rows of a C-contiguous Numba array of shape [., C].
 
     width : C, if it is known at compile time
@@ -103,27 +103,27 @@ class Rows:
 
     def __init__(self, context: Any, builder: Any, kind: Any, value: Any, width: int | None = None) -> None:
         array = context.make_array(kind)(context, builder, value)
-        self.number = context.get_data_type(kind.dtype)
+        self.element_type = context.get_data_type(kind.dtype)
         shape = cgutils.unpack_tuple(builder, array.shape, 2)
         self.width = shape[1] if width is None else ir.Constant(shape[1].type, width)
         self.builder = builder
         self._data = array.data
 
-    def place(self, row: Any, c: Any, count: int) -> Any:
+    def pointer(self, row: Any, c: Any, count: int) -> Any:
         """Return a pointer to `count` elements that start at (row, c)."""
-        at = self.builder.add(self.builder.mul(row, self.width), c)
-        kind = ir.VectorType(self.number, count)
-        return self.builder.bitcast(self.builder.gep(self._data, [at]), kind.as_pointer())
+        offset = self.builder.add(self.builder.mul(row, self.width), c)
+        kind = ir.VectorType(self.element_type, count)
+        return self.builder.bitcast(self.builder.gep(self._data, [offset]), kind.as_pointer())
 
-    def one(self, row: Any, c: Any) -> Any:
+    def load_scalar(self, row: Any, c: Any) -> Any:
         """Load one element."""
-        at = self.builder.add(self.builder.mul(row, self.width), c)
-        return self.builder.load(self.builder.gep(self._data, [at]))
+        offset = self.builder.add(self.builder.mul(row, self.width), c)
+        return self.builder.load(self.builder.gep(self._data, [offset]))
 
     def load(self, row: Any, c: Any, count: int) -> Vector:
         """Load `count` elements that start at (row, c)."""
-        return Vector(self.builder, self.builder.load(self.place(row, c, count), align=1))
+        return Vector(self.builder, self.builder.load(self.pointer(row, c, count), align=1))
 
     def store(self, row: Any, c: Any, new: Any) -> None:
         """Store a vector at (row, c)."""
-        self.builder.store(new, self.place(row, c, new.type.count), align=1)
+        self.builder.store(new, self.pointer(row, c, new.type.count), align=1)

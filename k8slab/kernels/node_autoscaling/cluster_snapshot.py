@@ -14,16 +14,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints, Mask
 
 # Node conditions. SCHEDULABLE means ready and not cordoned.
-ABSENT, OPEN, CORDONED, UNREADY = range(4)
+ABSENT, SCHEDULABLE, CORDONED, UNREADY = range(4)
 # Drain statuses, as in application.node_autoscaling.running_pods. Larger values block the drain.
 MOVES, STAYS = 0, 1
 
 
-class Holders(NamedTuple):
+class PodsByNodeIndex(NamedTuple):
     """Each node's pods as a doubly linked list in binding order. -1 means none.
 
     first, last   : int64[N]  ends of each node's list
@@ -38,7 +38,7 @@ class Holders(NamedTuple):
     node: Ints
 
 
-class Snapshot(NamedTuple):
+class SnapshotArrays(NamedTuple):
     """Free capacity, static feasibility and the search start of each pod class.
 
     free     : int64[N, R]    negative if a node is overcommitted
@@ -55,47 +55,47 @@ class Snapshot(NamedTuple):
     allowed: Mask
     request: Ints
     first: Ints
-    turn: Ints
+    position: Ints
     charged: Mask
 
 
 # -- incremental updates -----------------------------------------------------------------
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def charge(request, free, sign):
     """Subtract a request from free capacity, both int64[R], or add it back if `sign` is -1."""
     for r in range(free.shape[0]):
         free[r] -= sign * request[r]
 
 
-@borrowing_kernel
-def _leave(pod, holders):
-    node, before, after = holders.node[pod], holders.before[pod], holders.after[pod]
+@no_refcount_kernel
+def _unlink_pod(pod, index):
+    node, before, after = index.node[pod], index.before[pod], index.after[pod]
     if before >= 0:
-        holders.after[before] = after
+        index.after[before] = after
     else:
-        holders.first[node] = after
+        index.first[node] = after
     if after >= 0:
-        holders.before[after] = before
+        index.before[after] = before
     else:
-        holders.last[node] = before
-    holders.node[pod] = -1
+        index.last[node] = before
+    index.node[pod] = -1
 
 
-@borrowing_kernel
-def _come(pod, node, holders):
-    last = holders.last[node]
-    holders.node[pod], holders.before[pod], holders.after[pod] = node, last, -1
-    holders.last[node] = pod
+@no_refcount_kernel
+def _link_pod(pod, node, index):
+    last = index.last[node]
+    index.node[pod], index.before[pod], index.after[pod] = node, last, -1
+    index.last[node] = pod
     if last >= 0:
-        holders.after[last] = pod
+        index.after[last] = pod
     else:
-        holders.first[node] = pod
+        index.first[node] = pod
 
 
-@borrowing_kernel
-def move(verb, pods, nodes, bound, frees, request, holders, free):
+@no_refcount_kernel
+def apply_pod_events(event_type, pods, nodes, bound, frees, request, index, free):
     """Apply journal events, in order, to the pod lists and the free capacity.
 
     event_type, pods, nodes : [K]  the events
@@ -104,39 +104,39 @@ def move(verb, pods, nodes, bound, frees, request, holders, free):
     request : int64[P, R]
     free    : int64[N, R]  updated in place; pass int64[N, 0] to skip this
     """
-    for k in range(verb.shape[0]):
+    for k in range(event_type.shape[0]):
         pod = pods[k]
-        if (verb[k] == bound or frees[verb[k]]) and holders.node[pod] >= 0:
-            charge(request[pod], free[holders.node[pod]], -1)
-            _leave(pod, holders)
-        if verb[k] == bound:
+        if (event_type[k] == bound or frees[event_type[k]]) and index.node[pod] >= 0:
+            charge(request[pod], free[index.node[pod]], -1)
+            _unlink_pod(pod, index)
+        if event_type[k] == bound:
             charge(request[pod], free[nodes[k]], 1)
-            _come(pod, nodes[k], holders)
+            _link_pod(pod, nodes[k], index)
 
 
 @kernel
-def pods_on(nodes, holders, begins):
+def pods_on(nodes, index, offsets):
     """Return the pods of `nodes`, int64[n], grouped by node. Fills `offsets`, int64[K + 1]."""
     count = 0
     for k in range(nodes.shape[0]):
-        begins[k] = count
-        pod = holders.first[nodes[k]]
+        offsets[k] = count
+        pod = index.first[nodes[k]]
         while pod >= 0:
             count += 1
-            pod = holders.after[pod]
-    begins[nodes.shape[0]] = count
-    found = np.empty(count, dtype=np.int64)
+            pod = index.after[pod]
+    offsets[nodes.shape[0]] = count
+    result = np.empty(count, dtype=np.int64)
     for k in range(nodes.shape[0]):
-        at, pod = begins[k], holders.first[nodes[k]]
+        cursor, pod = offsets[k], index.first[nodes[k]]
         while pod >= 0:
-            found[at] = pod
-            at += 1
-            pod = holders.after[pod]
-    return found
+            result[cursor] = pod
+            cursor += 1
+            pod = index.after[pod]
+    return result
 
 
-@borrowing_kernel
-def count_held(nodes, holders, kind, leaving, counts):
+@no_refcount_kernel
+def count_pods_to_evict(nodes, index, kind, terminating, counts):
     """Fill `counts`, int64[2, K], with each node's number of pods to evict and of terminating pods.
 
     kind        : int8[P]  drain status
@@ -144,65 +144,65 @@ def count_held(nodes, holders, kind, leaving, counts):
     """
     for k in range(nodes.shape[0]):
         counts[0, k] = counts[1, k] = 0
-        pod = holders.first[nodes[k]]
+        pod = index.first[nodes[k]]
         while pod >= 0:
-            counts[0, k] += leaving[pod] == 0 and kind[pod] != STAYS
-            counts[1, k] += leaving[pod] != 0
-            pod = holders.after[pod]
+            counts[0, k] += terminating[pod] == 0 and kind[pod] != STAYS
+            counts[1, k] += terminating[pod] != 0
+            pod = index.after[pod]
 
 
 @kernel
-def line_up(nodes, holders, kind, leaving, coming, come_to, turn, ordered, begins):
+def list_pods_to_evict(nodes, index, kind, terminating, reserved_pods, reserved_nodes, position, ordered, offsets):
     """Return the pods to evict from `nodes`, int64[n], grouped by node. Reserved pods are last in each group.
 
-    kind, terminating             : see `count_held`
+    kind, terminating             : see `count_pods_to_evict`
     reserved_pods, reserved_nodes : int64[H]  pending pods, and the nodes that reserve capacity for them
     position : int64[>= N]   scratch, -1 on entry and on return
     ordered  : int64[K]      output: the nodes, empty ones first so that no pods are moved onto them
     offsets  : int64[K + 1]  output: where the pods of each node in `ordered` start
     """
-    counts, place, begins[0] = np.empty((2, nodes.shape[0]), dtype=np.int64), 0, 0
-    count_held(nodes, holders, kind, leaving, counts)
+    counts, slot, offsets[0] = np.empty((2, nodes.shape[0]), dtype=np.int64), 0, 0
+    count_pods_to_evict(nodes, index, kind, terminating, counts)
     for k in range(nodes.shape[0]):
-        turn[nodes[k]] = k
-    for i in range(coming.shape[0]):
-        if turn[come_to[i]] >= 0 and kind[coming[i]] != STAYS:
-            counts[0, turn[come_to[i]]] += 1
+        position[nodes[k]] = k
+    for i in range(reserved_pods.shape[0]):
+        if position[reserved_nodes[i]] >= 0 and kind[reserved_pods[i]] != STAYS:
+            counts[0, position[reserved_nodes[i]]] += 1
     for has_pods in range(2):
         for k in range(nodes.shape[0]):
             if min(counts[0, k], 1) == has_pods:
-                ordered[place], begins[place + 1] = nodes[k], begins[place] + counts[0, k]
+                ordered[slot], offsets[slot + 1] = nodes[k], offsets[slot] + counts[0, k]
                 # From here on, this is the output index of the node's next pod.
-                turn[nodes[k]] = begins[place]
-                place += 1
-    found = np.empty(begins[place], dtype=np.int64)
+                position[nodes[k]] = offsets[slot]
+                slot += 1
+    result = np.empty(offsets[slot], dtype=np.int64)
     for k in range(nodes.shape[0]):
-        pod = holders.first[nodes[k]]
+        pod = index.first[nodes[k]]
         while pod >= 0:
-            if leaving[pod] == 0 and kind[pod] != STAYS:
-                found[turn[nodes[k]]] = pod
-                turn[nodes[k]] += 1
-            pod = holders.after[pod]
-    for i in range(coming.shape[0]):
-        if turn[come_to[i]] >= 0 and kind[coming[i]] != STAYS:
-            found[turn[come_to[i]]] = coming[i]
-            turn[come_to[i]] += 1
+            if terminating[pod] == 0 and kind[pod] != STAYS:
+                result[position[nodes[k]]] = pod
+                position[nodes[k]] += 1
+            pod = index.after[pod]
+    for i in range(reserved_pods.shape[0]):
+        if position[reserved_nodes[i]] >= 0 and kind[reserved_pods[i]] != STAYS:
+            result[position[reserved_nodes[i]]] = reserved_pods[i]
+            position[reserved_nodes[i]] += 1
     for k in range(nodes.shape[0]):
-        turn[nodes[k]] = -1
-    return found
+        position[nodes[k]] = -1
+    return result
 
 
-@borrowing_kernel
-def has_room(request, free):
+@no_refcount_kernel
+def request_fits(request, free):
     """Return whether a request fits. The node may be overcommitted on resources that are not requested."""
-    room = True
+    fits = True
     for r in range(request.shape[0]):
-        room = room and (request[r] <= 0 or request[r] <= free[r])
-    return room
+        fits = fits and (request[r] <= 0 or request[r] <= free[r])
+    return fits
 
 
-@borrowing_kernel
-def recount(nodes, alive, state, by_state, group, condition, counts):
+@no_refcount_kernel
+def update_conditions(nodes, alive, state, by_state, group, condition, counts):
     """Update the conditions of `nodes`, which may contain duplicates, and the node counts.
 
     alive, state, group : bool[N], int8[N], int32[N]
@@ -212,26 +212,26 @@ def recount(nodes, alive, state, by_state, group, condition, counts):
     """
     for k in range(nodes.shape[0]):
         node = nodes[k]
-        was, now = condition[node], by_state[state[node]] if alive[node] else ABSENT
-        counts[0, group[node]] += np.int64(now != ABSENT) - np.int64(was != ABSENT)
-        counts[1, group[node]] += np.int64(now == UNREADY) - np.int64(was == UNREADY)
-        condition[node] = now
+        previous, current = condition[node], by_state[state[node]] if alive[node] else ABSENT
+        counts[0, group[node]] += np.int64(current != ABSENT) - np.int64(previous != ABSENT)
+        counts[1, group[node]] += np.int64(current == UNREADY) - np.int64(previous == UNREADY)
+        condition[node] = current
 
 
-@borrowing_kernel
-def look_again(nodes, condition, snapshot):
+@no_refcount_kernel
+def refresh_nodes(nodes, condition, snapshot):
     """Update `is_open` and the search starts for nodes whose capacity or condition (int8[>= N]) changed."""
     for k in range(nodes.shape[0]):
         node = nodes[k]
-        snapshot.is_open[node] = condition[node] == OPEN
+        snapshot.is_open[node] = condition[node] == SCHEDULABLE
         for c in range(snapshot.first.shape[0] if snapshot.is_open[node] else 0):
-            fits = node < snapshot.first[c] and has_room(snapshot.request[c], snapshot.free[node])
+            fits = node < snapshot.first[c] and request_fits(snapshot.request[c], snapshot.free[node])
             if fits and snapshot.allowed[c, node]:
                 snapshot.first[c] = node
 
 
-@borrowing_kernel
-def _put(node, free, snapshot):
+@no_refcount_kernel
+def _restore_free(node, free, snapshot):
     for r in range(free.shape[0]):
         snapshot.free[node, r] = free[r]
 
@@ -239,24 +239,24 @@ def _put(node, free, snapshot):
 # -- scheduling simulations ----------------------------------------------------------------
 
 
-@borrowing_kernel
-def _first_room(c, start, snapshot):
+@no_refcount_kernel
+def _first_fit(c, start, snapshot):
     """Return the first node from `start` on that fits class c, or the number of nodes if none does."""
     node, is_open, allowed, request = start, snapshot.is_open, snapshot.allowed[c], snapshot.request[c]
-    while node < is_open.shape[0] and not (is_open[node] and allowed[node] and has_room(request, snapshot.free[node])):
+    while node < is_open.shape[0] and not (is_open[node] and allowed[node] and request_fits(request, snapshot.free[node])):
         node += 1
     return node
 
 
-@borrowing_kernel
-def _know_first(pod_class, snapshot):
+@no_refcount_kernel
+def _advance_search_starts(pod_class, snapshot):
     for i in range(pod_class.shape[0]):
         c = pod_class[i]
-        snapshot.first[c] = _first_room(c, snapshot.first[c], snapshot)
+        snapshot.first[c] = _first_fit(c, snapshot.first[c], snapshot)
 
 
 @kernel
-def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
+def simulate_first_fit(pod_class, reserved, upcoming, on_template, available, snapshot, chosen):
     """Simulate first-fit placement on existing nodes, then on upcoming nodes. Free capacity is restored.
 
     pod_class   : int32[n]
@@ -266,40 +266,40 @@ def fill(pod_class, kept, coming, on_template, rooms, snapshot, chosen):
     available   : int64[G, R]  free capacity of an empty node of each group
     chosen      : int64[n]     output: each pod's node, N + k for upcoming node k, or -1
     """
-    _know_first(pod_class, snapshot)
+    _advance_search_starts(pod_class, snapshot)
     nodes, start, request = snapshot.is_open.shape[0], snapshot.first.copy(), snapshot.request
-    new = np.empty((coming.shape[0], rooms.shape[1]), dtype=np.int64)
+    upcoming_free = np.empty((upcoming.shape[0], available.shape[1]), dtype=np.int64)
     # Copy by element: for a slice assignment numba also compiles the shape error message, which takes 6 s.
-    for k in range(coming.shape[0]):
-        for r in range(rooms.shape[1]):
-            new[k, r] = rooms[coming[k], r]
-    for i in range(kept.shape[1]):
-        charge(request[kept[0, i]], snapshot.free[kept[1, i]], 1)
+    for k in range(upcoming.shape[0]):
+        for r in range(available.shape[1]):
+            upcoming_free[k, r] = available[upcoming[k], r]
+    for i in range(reserved.shape[1]):
+        charge(request[reserved[0, i]], snapshot.free[reserved[1, i]], 1)
     for i in range(pod_class.shape[0]):
         c = pod_class[i]
         # Free capacity only decreases, so a class never revisits a node that rejected it.
         if start[c] < nodes:
-            start[c] = _first_room(c, start[c], snapshot)
+            start[c] = _first_fit(c, start[c], snapshot)
         node = start[c]
         if node < nodes:
             charge(request[c], snapshot.free[node], 1)
         else:
-            while node < nodes + coming.shape[0] and not (
-                on_template[c, coming[node - nodes]] and has_room(request[c], new[node - nodes])
+            while node < nodes + upcoming.shape[0] and not (
+                on_template[c, upcoming[node - nodes]] and request_fits(request[c], upcoming_free[node - nodes])
             ):
                 node += 1
             start[c] = node
-            if node < nodes + coming.shape[0]:
-                charge(request[c], new[node - nodes], 1)
-        chosen[i] = node if node < nodes + coming.shape[0] else -1
+            if node < nodes + upcoming.shape[0]:
+                charge(request[c], upcoming_free[node - nodes], 1)
+        chosen[i] = node if node < nodes + upcoming.shape[0] else -1
     for i in range(pod_class.shape[0]):
         if 0 <= chosen[i] < nodes:
             charge(request[pod_class[i]], snapshot.free[chosen[i]], -1)
-    for i in range(kept.shape[1]):
-        charge(request[kept[0, i]], snapshot.free[kept[1, i]], -1)
+    for i in range(reserved.shape[1]):
+        charge(request[reserved[0, i]], snapshot.free[reserved[1, i]], -1)
 
 
-class _Trial(NamedTuple):
+class _DrainScratch(NamedTuple):
     """Scratch state and undo log of a drain simulation.
 
     start         : int64[C]     search start of each class
@@ -312,49 +312,49 @@ class _Trial(NamedTuple):
     start: Ints
     target: Ints
     charged: Ints
-    had: Ints
-    charges: Ints
+    saved_free: Ints
+    charged_count: Ints
 
 
-@borrowing_kernel
-def _note(node, snapshot, trial):
+@no_refcount_kernel
+def _save_free(node, snapshot, scratch):
     """Save a node's free capacity in the undo log before its first change."""
-    count = trial.charges[0]
+    count = scratch.charged_count[0]
     if not snapshot.charged[node]:
-        snapshot.charged[node], trial.charged[count], trial.charges[0] = True, node, count + 1
+        snapshot.charged[node], scratch.charged[count], scratch.charged_count[0] = True, node, count + 1
         for r in range(snapshot.free.shape[1]):
-            trial.had[count, r] = snapshot.free[node, r]
+            scratch.saved_free[count, r] = snapshot.free[node, r]
 
 
-@borrowing_kernel
-def _move_all(pod, following, pod_class, snapshot, trial):
+@no_refcount_kernel
+def _move_all(pod, next_pod, pod_class, snapshot, scratch):
     """Move the pod list that starts at `pod` to other nodes. If a pod does not fit, undo and return False."""
     first = pod
     while pod >= 0:
         c = pod_class[pod]
         # A class never revisits a node that rejected it.
-        there = _first_room(c, trial.start[c], snapshot)
-        trial.start[c] = trial.target[pod] = there
-        if there == snapshot.is_open.shape[0]:
+        destination = _first_fit(c, scratch.start[c], snapshot)
+        scratch.start[c] = scratch.target[pod] = destination
+        if destination == snapshot.is_open.shape[0]:
             while first != pod:
-                charge(snapshot.request[pod_class[first]], snapshot.free[trial.target[first]], -1)
-                first = following[first]
+                charge(snapshot.request[pod_class[first]], snapshot.free[scratch.target[first]], -1)
+                first = next_pod[first]
             return False
-        _note(there, snapshot, trial)
-        charge(snapshot.request[c], snapshot.free[there], 1)
-        pod = following[pod]
+        _save_free(destination, snapshot, scratch)
+        charge(snapshot.request[c], snapshot.free[destination], 1)
+        pod = next_pod[pod]
     return True
 
 
-@borrowing_kernel
-def _are_let(pod, following, guards, allowed):
+@no_refcount_kernel
+def _budgets_allow(pod, next_pod, protected, allowed):
     """Return whether no pod in the list that starts at `pod` has an exhausted disruption budget."""
-    let = True
-    while let and pod >= 0:
+    permitted = True
+    while permitted and pod >= 0:
         for b in range(allowed.shape[0]):
-            let = let and not (guards[b, pod] and allowed[b] < 1)
-        pod = following[pod]
-    return let
+            permitted = permitted and not (protected[b, pod] and allowed[b] < 1)
+        pod = next_pod[pod]
+    return permitted
 
 
 @kernel
@@ -366,14 +366,14 @@ def _close(nodes, is_open):
     return was_open
 
 
-@borrowing_kernel
-def _set(nodes, values, is_open):
+@no_refcount_kernel
+def _set_open(nodes, values, is_open):
     for k in range(nodes.shape[0]):
         is_open[nodes[k]] = values[k]
 
 
 @kernel
-def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, snapshot, goes):
+def simulate_drains(nodes, offsets, pod_class, kinds, excluded, reserved, protected, allowed, snapshot, removable):
     """Simulate draining nodes in order. A node is removable if all of its pods fit on other nodes.
 
     Moves accumulate: a pod that moved to a later candidate must move again when that candidate is drained. On return,
@@ -390,61 +390,61 @@ def empty_in_turn(nodes, begins, pod_class, kinds, shut, kept, guards, allowed, 
     removable : bool[K]       output
     """
     count, pods, is_open = nodes.shape[0], pod_class.shape[0], snapshot.is_open
-    _know_first(pod_class, snapshot)
-    was_open, took = _close(shut, is_open), _close(nodes, is_open)
-    _set(nodes, took, is_open)
-    trial = _Trial(
+    _advance_search_starts(pod_class, snapshot)
+    was_open, candidate_was_open = _close(excluded, is_open), _close(nodes, is_open)
+    _set_open(nodes, candidate_was_open, is_open)
+    scratch = _DrainScratch(
         snapshot.first.copy(), np.empty(pods, dtype=np.int64), np.empty(is_open.shape[0], dtype=np.int64),
         np.empty(snapshot.free.shape, dtype=np.int64), np.zeros(1, dtype=np.int64),
     )  # fmt: skip
-    before = trial.start.copy()
-    for i in range(kept.shape[1]):
-        _note(kept[1, i], snapshot, trial)
-        charge(snapshot.request[kept[0, i]], snapshot.free[kept[1, i]], 1)
+    before = scratch.start.copy()
+    for i in range(reserved.shape[1]):
+        _save_free(reserved[1, i], snapshot, scratch)
+        charge(snapshot.request[reserved[0, i]], snapshot.free[reserved[1, i]], 1)
     head, last = np.full(count, -1, dtype=np.int64), np.full(count, -1, dtype=np.int64)
-    following = np.full(pods, -1, dtype=np.int64)
+    next_pod = np.full(pods, -1, dtype=np.int64)
     for k in range(count):
         # A pod that moves to a candidate may have to move again.
-        snapshot.turn[nodes[k]], goes[k] = k, True
-        for pod in range(begins[k], begins[k + 1]):
-            goes[k] = goes[k] and kinds[pod] <= STAYS
+        snapshot.position[nodes[k]], removable[k] = k, True
+        for pod in range(offsets[k], offsets[k + 1]):
+            removable[k] = removable[k] and kinds[pod] <= STAYS
             if kinds[pod] == MOVES:
-                _append(pod, k, head, last, following)
+                _append(pod, k, head, last, next_pod)
     for k in range(count):
         # A pod cannot move to the node that is being drained.
         is_open[nodes[k]] = False
-        goes[k] = goes[k] and _are_let(head[k], following, guards, allowed)
-        goes[k] = goes[k] and _move_all(head[k], following, pod_class, snapshot, trial)
+        removable[k] = removable[k] and _budgets_allow(head[k], next_pod, protected, allowed)
+        removable[k] = removable[k] and _move_all(head[k], next_pod, pod_class, snapshot, scratch)
         pod = head[k]
-        if not goes[k]:
-            is_open[nodes[k]] = took[k]
+        if not removable[k]:
+            is_open[nodes[k]] = candidate_was_open[k]
             while pod >= 0:
                 # The undone moves freed capacity, so restore the search start.
-                trial.start[pod_class[pod]] = before[pod_class[pod]]
-                pod = following[pod]
+                scratch.start[pod_class[pod]] = before[pod_class[pod]]
+                pod = next_pod[pod]
             continue
         while pod >= 0:
-            after, c = following[pod], pod_class[pod]
-            before[c] = trial.start[c]
+            after, c = next_pod[pod], pod_class[pod]
+            before[c] = scratch.start[c]
             for b in range(allowed.shape[0]):
-                allowed[b] -= guards[b, pod]
-            following[pod] = -1
-            if snapshot.turn[trial.target[pod]] >= 0:
-                _append(pod, snapshot.turn[trial.target[pod]], head, last, following)
+                allowed[b] -= protected[b, pod]
+            next_pod[pod] = -1
+            if snapshot.position[scratch.target[pod]] >= 0:
+                _append(pod, snapshot.position[scratch.target[pod]], head, last, next_pod)
             pod = after
-    for k in range(trial.charges[0]):
-        _put(trial.charged[k], trial.had[k], snapshot)
-        snapshot.charged[trial.charged[k]] = False
+    for k in range(scratch.charged_count[0]):
+        _restore_free(scratch.charged[k], scratch.saved_free[k], snapshot)
+        snapshot.charged[scratch.charged[k]] = False
     for k in range(count):
-        snapshot.turn[nodes[k]] = -1
-    _set(nodes, took, is_open)
-    _set(shut, was_open, is_open)
+        snapshot.position[nodes[k]] = -1
+    _set_open(nodes, candidate_was_open, is_open)
+    _set_open(excluded, was_open, is_open)
 
 
-@borrowing_kernel
-def _append(pod, k, head, last, following):
+@no_refcount_kernel
+def _append(pod, k, head, last, next_pod):
     if head[k] < 0:
         head[k] = pod
     else:
-        following[last[k]] = pod
+        next_pod[last[k]] = pod
     last[k] = pod

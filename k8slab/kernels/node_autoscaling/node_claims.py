@@ -12,15 +12,15 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 
 # Why a pod needs a node. A PENDING pod may stay unplaced. A DRAINING pod (on a node that is being deleted) and a MOVING
 # pod (on a candidate) must be placed, and a MOVING pod must not rely on an upcoming node.
-PENDING, LEAVING, MOVING = range(3)
+PENDING, DRAINING, MOVING = range(3)
 # Failure codes of a simulation. A result of 0 or more is the number of NodeClaims.
-STUCK, MANY, UPCOMING = -1, -2, -3
+UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
 # Outcomes of single-node consolidation for one candidate.
-UNTRIED, DELETE, REPLACE, NO_ROOM, TOO_MANY, NOT_YET, TOO_DEAR = range(7)
+UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
 # The target of a pod that the simulation did not reach.
 NEVER_TRIED = -2
 
@@ -29,14 +29,14 @@ NEVER_TRIED = -2
 
 
 @inlined_kernel
-def has_room(c, node, pods, nodes):
+def fits_node(c, node, pods, nodes):
     """Return whether a pod of class c fits. The node may be overcommitted on resources not requested."""
-    row, room = nodes.row[node], nodes.is_open[node]
+    row, fits = nodes.row[node], nodes.is_open[node]
     for r in range(pods.request.shape[1]):
-        room = room and (pods.request[c, r] <= 0 or pods.request[c, r] <= nodes.free[row, r])
-    if not room:
+        fits = fits and (pods.request[c, r] <= 0 or pods.request[c, r] <= nodes.free[row, r])
+    if not fits:
         return False
-    return nodes.on_node[c, row] if node < nodes.ready else nodes.on_new[c, nodes.coming[node - nodes.ready]]
+    return nodes.on_node[c, row] if node < nodes.ready else nodes.on_new[c, nodes.upcoming[node - nodes.ready]]
 
 
 @inlined_kernel
@@ -45,16 +45,16 @@ def charge(c, node, pods, nodes, sign):
         nodes.free[nodes.row[node], r] -= sign * pods.request[c, r]
 
 
-@borrowing_kernel
-def _put_back(queue, length, pods, nodes, target):
+@no_refcount_kernel
+def _release(queue, length, pods, nodes, target):
     """Release the capacity that the placed pods took on existing and upcoming nodes."""
     for i in range(length):
         if 0 <= target[queue[i]] < nodes.row.shape[0]:
             charge(pods.pod_class[queue[i]], target[queue[i]], pods, nodes, -1)
 
 
-@borrowing_kernel
-def lower_starts(rows, place, request, free, start):
+@no_refcount_kernel
+def lower_starts(rows, position, request, free, start):
     """Lower the search start of each class that fits on one of these changed nodes.
 
     rows     : int64[K]  nodes that may have gained free capacity
@@ -63,137 +63,137 @@ def lower_starts(rows, place, request, free, start):
     """
     for k in range(rows.shape[0]):
         for c in range(request.shape[0]):
-            room = place[rows[k]] < start[c]
+            fits = position[rows[k]] < start[c]
             for r in range(request.shape[1]):
-                room = room and (request[c, r] <= 0 or request[c, r] <= free[rows[k], r])
-            if room:
-                start[c] = place[rows[k]]
+                fits = fits and (request[c, r] <= 0 or request[c, r] <= free[rows[k], r])
+            if fits:
+                start[c] = position[rows[k]]
 
 
 @kernel
-def first_rooms(pods, nodes):
+def advance_starts(pods, nodes):
     """Advance `nodes.start` to the first existing node that fits each pod's class, or to `nodes.ready`."""
-    known = np.zeros(pods.request.shape[0], dtype=np.bool_)
+    visited = np.zeros(pods.request.shape[0], dtype=np.bool_)
     for i in range(pods.pod_class.shape[0]):
         c = pods.pod_class[i]
-        while not known[c] and nodes.start[c] < nodes.ready and not has_room(c, nodes.start[c], pods, nodes):
+        while not visited[c] and nodes.start[c] < nodes.ready and not fits_node(c, nodes.start[c], pods, nodes):
             nodes.start[c] += 1
-        known[c] = True
+        visited[c] = True
 
 
 # -- NodeClaims ------------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _narrow(c, pods, options, left, used, claim, commit):
+@no_refcount_kernel
+def _narrow_claim(c, pods, options, claim_options, used, claim, commit):
     """Return whether any option of the claim also fits the pod. With `commit`, add it and drop the others."""
     found = False
-    for g in range(options.room.shape[0]):
-        if not left[claim, g]:
+    for g in range(options.available.shape[0]):
+        if not claim_options[claim, g]:
             continue
-        holds = options.on_option[c, g]
-        for r in range(options.room.shape[1]):
-            want = pods.request[c, r]
-            holds = holds and (want <= 0 or used[claim, r] + want <= options.room[g, r])
-        found = found or holds
+        fits = options.on_option[c, g]
+        for r in range(options.available.shape[1]):
+            request = pods.request[c, r]
+            fits = fits and (request <= 0 or used[claim, r] + request <= options.available[g, r])
+        found = found or fits
         if commit:
-            left[claim, g] = holds
+            claim_options[claim, g] = fits
     if commit:
-        for r in range(options.room.shape[1]):
+        for r in range(options.available.shape[1]):
             used[claim, r] += pods.request[c, r]
     return found
 
 
-@borrowing_kernel
-def _open(c, pods, options, remaining, left, used, claim):
+@no_refcount_kernel
+def _open_claim(c, pods, options, remaining, claim_options, used, claim):
     """Fill a new claim's options from the first pool that fits the pod within its limits. Return the pool or -1."""
     for k in range(remaining.shape[0]):
         found = False
-        for g in range(options.room.shape[0]):
-            left[claim, g] = options.pool[g] == k and options.on_option[c, g]
-            for r in range(options.room.shape[1]):
-                holds = pods.request[c, r] <= 0 or pods.request[c, r] <= options.room[g, r]
-                left[claim, g] = left[claim, g] and holds and options.capacity[g, r] <= remaining[k, r]
-            found = found or left[claim, g]
+        for g in range(options.available.shape[0]):
+            claim_options[claim, g] = options.pool[g] == k and options.on_option[c, g]
+            for r in range(options.available.shape[1]):
+                fits = pods.request[c, r] <= 0 or pods.request[c, r] <= options.available[g, r]
+                claim_options[claim, g] = claim_options[claim, g] and fits and options.capacity[g, r] <= remaining[k, r]
+            found = found or claim_options[claim, g]
         if found:
-            for r in range(options.room.shape[1]):
+            for r in range(options.available.shape[1]):
                 used[claim, r] = pods.request[c, r]
                 largest = 0
-                for g in range(options.room.shape[0]):
-                    if left[claim, g]:
+                for g in range(options.available.shape[0]):
+                    if claim_options[claim, g]:
                         largest = max(largest, options.capacity[g, r])
                 remaining[k, r] -= largest
             return k
     return -1
 
 
-@borrowing_kernel
-def _to_claim(c, pods, options, remaining, left, used, count, order, claims, most):
+@no_refcount_kernel
+def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order, claims, max_claims):
     """Add the pod to the fitting claim with the fewest pods, or to a new claim, and return that claim.
 
     Returns -1 if no option fits, and `max_claims` if a new claim would exceed that number.
 
     order : int64[max_claims]  claims by pod count; ties are in the order in which they reached the count
     """
-    for place in range(claims):
-        claim = order[place]
-        if _narrow(c, pods, options, left, used, claim, False):
-            _narrow(c, pods, options, left, used, claim, True)
+    for position in range(claims):
+        claim = order[position]
+        if _narrow_claim(c, pods, options, claim_options, used, claim, False):
+            _narrow_claim(c, pods, options, claim_options, used, claim, True)
             count[claim] += 1
-            while place + 1 < claims and count[order[place + 1]] < count[claim]:
-                order[place] = order[place + 1]
-                place += 1
-            order[place] = claim
+            while position + 1 < claims and count[order[position + 1]] < count[claim]:
+                order[position] = order[position + 1]
+                position += 1
+            order[position] = claim
             return claim
     # The row after the last claim is scratch, used to test whether a claim can be opened.
-    opened = _open(c, pods, options, remaining, left, used, claims)
+    opened = _open_claim(c, pods, options, remaining, claim_options, used, claims)
     if opened < 0:
         return -1
-    if claims == most:
-        return most
+    if claims == max_claims:
+        return max_claims
     count[claims] = 1
     # No claim has fewer pods than a new one.
-    place = claims
-    while place > 0 and count[order[place - 1]] > 1:
-        order[place] = order[place - 1]
-        place -= 1
-    order[place] = claims
+    position = claims
+    while position > 0 and count[order[position - 1]] > 1:
+        order[position] = order[position - 1]
+        position -= 1
+    order[position] = claims
     return claims
 
 
 # -- scheduling simulation ---------------------------------------------------------------
 
 
-@borrowing_kernel
-def _run(queue, length, strict, pods, nodes, options, start, remaining, most, target, left, used, count, order):
+@no_refcount_kernel
+def _run(queue, length, strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used, count, order):
     """Schedule the first `length` pods of the queue as in `schedule`, without restoring free capacity."""
     claims = 0
     for i in range(length):
         pod = queue[i]
         c, target[pod] = pods.pod_class[pod], -1
         node = start[c]
-        while node < nodes.row.shape[0] and not has_room(c, node, pods, nodes):
+        while node < nodes.row.shape[0] and not fits_node(c, node, pods, nodes):
             node += 1
         start[c] = node
         if node < nodes.row.shape[0]:
-            if strict and pods.duty[pod] == MOVING and node >= nodes.ready:
+            if strict and pods.role[pod] == MOVING and node >= nodes.ready:
                 return UPCOMING
             target[pod] = node
             charge(c, node, pods, nodes, 1)
             continue
-        claim = _to_claim(c, pods, options, remaining, left, used, count, order, claims, most)
-        if claim == most:
-            return MANY
+        claim = _add_to_claim(c, pods, options, remaining, claim_options, used, count, order, claims, max_claims)
+        if claim == max_claims:
+            return CLAIM_LIMIT
         if claim >= 0:
             target[pod] = nodes.row.shape[0] + claim
             claims = max(claims, claim + 1)
-        elif strict and pods.duty[pod] != PENDING:
-            return STUCK
+        elif strict and pods.role[pod] != PENDING:
+            return UNSCHEDULABLE
     return claims
 
 
 @kernel
-def schedule(queue, strict, pods, nodes, options, most, target, left, used, count):
+def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_options, used, count):
     """Place each pod on the first node that fits, else on the emptiest claim that fits, else on a new claim.
 
     Returns the number of claims, or STUCK, MANY or UPCOMING.
@@ -206,35 +206,35 @@ def schedule(queue, strict, pods, nodes, options, most, target, left, used, coun
     used          : int64[max_claims + 1, R]  output: total requests of each claim
     count         : int64[max_claims + 1]     output: pod count of each claim
     """
-    order = np.zeros(most + 1, dtype=np.int64)
+    order = np.zeros(max_claims + 1, dtype=np.int64)
     start, remaining = nodes.start.copy(), options.remaining.copy()
     claims = _run(
-        queue, queue.shape[0], strict, pods, nodes, options, start, remaining, most, target, left, used, count, order
+        queue, queue.shape[0], strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used, count, order
     )  # fmt: skip
-    _put_back(queue, queue.shape[0], pods, nodes, target)
+    _release(queue, queue.shape[0], pods, nodes, target)
     return claims
 
 
 # -- single-node consolidation -------------------------------------------------------------
 
 
-@borrowing_kernel
-def _in_turn(which, low, high, turn):
+@no_refcount_kernel
+def _sort_pods(pod_ids, low, high, sort_key):
     """Sort pod_ids[low:high] by `sort_key`. The slices are short, so this is an insertion sort."""
     for i in range(low + 1, high):
-        pod, at = which[i], i
-        while at > low and turn[which[at - 1]] > turn[pod]:
-            which[at] = which[at - 1]
-            at -= 1
-        which[at] = pod
+        pod, slot = pod_ids[i], i
+        while slot > low and sort_key[pod_ids[slot - 1]] > sort_key[pod]:
+            pod_ids[slot] = pod_ids[slot - 1]
+            slot -= 1
+        pod_ids[slot] = pod
 
 
-@borrowing_kernel
-def _merge(first, second, low, high, turn, out):
+@no_refcount_kernel
+def _merge(first, second, low, high, sort_key, out):
     """Merge the sorted lists `first` and second[low:high] into `out`, and return the merged length."""
     i, j, length = 0, low, 0
     while i < first.shape[0] or j < high:
-        if j == high or (i < first.shape[0] and turn[first[i]] < turn[second[j]]):
+        if j == high or (i < first.shape[0] and sort_key[first[i]] < sort_key[second[j]]):
             out[length] = first[i]
             i += 1
         else:
@@ -244,8 +244,8 @@ def _merge(first, second, low, high, turn, out):
     return length
 
 
-@borrowing_kernel
-def _foresee(base, pods, nodes, target, until, taken):
+@no_refcount_kernel
+def _summarize_base(base, pods, nodes, target, fits_until, taken):
     """Summarize the placement of the base pods by `_run`, and release their capacity.
 
     fits_until : int64[C]  -1 on entry; output: most base pods after which an upcoming node still fits the class
@@ -253,62 +253,62 @@ def _foresee(base, pods, nodes, target, until, taken):
 
     Returns the number of base pods that were tried, which is all of them unless the simulation failed.
     """
-    done = base.shape[0]
-    while done > 0 and target[base[done - 1]] == NEVER_TRIED:
-        done -= 1
-    for c in range(until.shape[0]):
+    tried = base.shape[0]
+    while tried > 0 and target[base[tried - 1]] == NEVER_TRIED:
+        tried -= 1
+    for c in range(fits_until.shape[0]):
         for node in range(nodes.ready, nodes.row.shape[0]):
-            if until[c] < 0 and has_room(c, node, pods, nodes):
-                until[c] = done
-    for i in range(done - 1, -1, -1):
+            if fits_until[c] < 0 and fits_node(c, node, pods, nodes):
+                fits_until[c] = tried
+    for i in range(tried - 1, -1, -1):
         node = target[base[i]]
         if 0 <= node < nodes.row.shape[0]:
             taken[node] = True
             charge(pods.pod_class[base[i]], node, pods, nodes, -1)
-            for c in range(until.shape[0]):
-                if node >= nodes.ready and until[c] < 0 and has_room(c, node, pods, nodes):
-                    until[c] = i
-    return done
+            for c in range(fits_until.shape[0]):
+                if node >= nodes.ready and fits_until[c] < 0 and fits_node(c, node, pods, nodes):
+                    fits_until[c] = i
+    return tried
 
 
-@borrowing_kernel
-def _at_a_glance(movers, low, high, base, done, failed, pods, nodes, start, until, taken, target):
+@no_refcount_kernel
+def _quick_outcome(movers, low, high, base, tried, failed, pods, nodes, start, fits_until, taken, target):
     """Return a candidate's outcome if it is known without placing `base` again, and UNTRIED otherwise.
 
     Moving pods take capacity only on existing nodes. If no base pod uses those nodes, the base placement is unchanged,
     and the moving pods see the capacity that it leaves on upcoming nodes.
     """
-    answer, placed = failed, low
+    outcome, placed = failed, low
     for i in range(low, high):
         c = pods.pod_class[movers[i]]
-        while start[c] < nodes.ready and not has_room(c, start[c], pods, nodes):
+        while start[c] < nodes.ready and not fits_node(c, start[c], pods, nodes):
             start[c] += 1
         if start[c] == nodes.ready:
             before = 0
-            while before < base.shape[0] and pods.turn[base[before]] < pods.turn[movers[i]]:
+            while before < base.shape[0] and pods.sort_key[base[before]] < pods.sort_key[movers[i]]:
                 before += 1
             # If the base placement failed, it failed at the last pod that was tried.
-            if failed == UNTRIED or before < done:
-                answer = NOT_YET if before <= until[c] else UNTRIED
+            if failed == UNTRIED or before < tried:
+                outcome = NEEDS_UPCOMING if before <= fits_until[c] else UNTRIED
             break
         if taken[start[c]]:
-            answer = UNTRIED
+            outcome = UNTRIED
             break
         target[movers[i]] = start[c]
         charge(c, start[c], pods, nodes, 1)
         placed += 1
     for i in range(low, placed):
         charge(pods.pod_class[movers[i]], target[movers[i]], pods, nodes, -1)
-    return answer
+    return outcome
 
 
 @inlined_kernel
-def _why(failure):
-    return NO_ROOM if failure == STUCK else TOO_MANY if failure == MANY else NOT_YET
+def _failure_outcome(failure):
+    return NO_CAPACITY if failure == UNSCHEDULABLE else MULTIPLE_CLAIMS if failure == CLAIM_LIMIT else NEEDS_UPCOMING
 
 
-@borrowing_kernel
-def _find_tight(options, tight):
+@no_refcount_kernel
+def _find_pools_near_limit(options, tight):
     """Mark in `tight`, bool[K], the pools whose limits may block one of two new nodes.
 
     Only in these pools can the removal of a node change the result. `tight` is False on entry.
@@ -319,16 +319,16 @@ def _find_tight(options, tight):
                 tight[options.pool[g]] = True
 
 
-@borrowing_kernel
-def _copy_rows(of, to):
+@no_refcount_kernel
+def _copy_rows(source, destination):
     """Copy by element: for a slice assignment numba also compiles the shape error message, which takes 5 s."""
-    for i in range(of.shape[0]):
-        for k in range(of.shape[1]):
-            to[i, k] = of[i, k]
+    for i in range(source.shape[0]):
+        for k in range(source.shape[1]):
+            destination[i, k] = source[i, k]
 
 
 @kernel
-def first_move(begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, left):
+def find_consolidatable(begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, claim_options):
     """Find the first candidate from `begin` on whose pods fit on other nodes and at most one cheaper claim.
 
     Returns its index, or the number of candidates if there is none. See `schedule` for the other arguments.
@@ -343,57 +343,57 @@ def first_move(begin, candidates, price, option, head, movers, base, pods, nodes
     claim_options : bool[2, G]    output: options of its replacement, including those that are too expensive
     """
     queue = np.empty(base.shape[0] + movers.shape[0], dtype=np.int64)
-    used = np.zeros((2, options.room.shape[1]), dtype=np.int64)
+    used = np.zeros((2, options.available.shape[1]), dtype=np.int64)
     count, order = np.zeros(2, dtype=np.int64), np.zeros(2, dtype=np.int64)
-    begins, remaining = nodes.start.copy(), options.remaining.copy()
-    until, taken = np.full(nodes.start.shape[0], -1), np.zeros(nodes.row.shape[0], dtype=np.bool_)
+    starts, remaining = nodes.start.copy(), options.remaining.copy()
+    fits_until, taken = np.full(nodes.start.shape[0], -1), np.zeros(nodes.row.shape[0], dtype=np.bool_)
     tight = np.zeros(remaining.shape[0], dtype=np.bool_)
-    _find_tight(options, tight)
+    _find_pools_near_limit(options, tight)
     for i in range(base.shape[0]):
         target[base[i]] = NEVER_TRIED
     claims = _run(
-        base, base.shape[0], True, pods, nodes, options, begins, remaining, 1, target, left, used, count, order
+        base, base.shape[0], True, pods, nodes, options, starts, remaining, 1, target, claim_options, used, count, order
     )  # fmt: skip
-    failed = UNTRIED if claims >= 0 else _why(claims)
-    done = _foresee(base, pods, nodes, target, until, taken)
-    for c in range(begins.shape[0]):
-        begins[c] = nodes.start[c]
+    failed = UNTRIED if claims >= 0 else _failure_outcome(claims)
+    tried = _summarize_base(base, pods, nodes, target, fits_until, taken)
+    for c in range(starts.shape[0]):
+        starts[c] = nodes.start[c]
     for n in range(begin, candidates.shape[0]):
         node, low, high, pool = candidates[n], head[n], head[n + 1], options.pool[option[n]]
-        _in_turn(movers, low, high, pods.turn)
+        _sort_pods(movers, low, high, pods.sort_key)
         was_open = nodes.is_open[node]
         nodes.is_open[node] = False
         if not taken[node] and not tight[pool]:
-            outcome[n] = _at_a_glance(
-                movers, low, high, base, done, failed, pods, nodes, begins, until, taken, target
+            outcome[n] = _quick_outcome(
+                movers, low, high, base, tried, failed, pods, nodes, starts, fits_until, taken, target
             )  # fmt: skip
             for i in range(low, high):
-                begins[pods.pod_class[movers[i]]] = nodes.start[pods.pod_class[movers[i]]]
+                starts[pods.pod_class[movers[i]]] = nodes.start[pods.pod_class[movers[i]]]
             if outcome[n] != UNTRIED:
                 nodes.is_open[node] = was_open
                 continue
-        length = _merge(base, movers, low, high, pods.turn, queue)
+        length = _merge(base, movers, low, high, pods.sort_key, queue)
         for i in range(length):
             target[queue[i]] = -1
         _copy_rows(options.remaining, remaining)
         for r in range(remaining.shape[1]):
             remaining[pool, r] += options.capacity[option[n], r]
         claims = _run(
-            queue, length, True, pods, nodes, options, begins, remaining, 1, target, left, used, count, order
+            queue, length, True, pods, nodes, options, starts, remaining, 1, target, claim_options, used, count, order
         )  # fmt: skip
         nodes.is_open[node] = was_open
-        _put_back(queue, length, pods, nodes, target)
+        _release(queue, length, pods, nodes, target)
         for i in range(length):
-            begins[pods.pod_class[queue[i]]] = nodes.start[pods.pod_class[queue[i]]]
+            starts[pods.pod_class[queue[i]]] = nodes.start[pods.pod_class[queue[i]]]
         cheaper = False
-        for g in range(options.room.shape[0]):
-            cheaper = cheaper or (left[0, g] and options.price[g] < price[n])
+        for g in range(options.available.shape[0]):
+            cheaper = cheaper or (claim_options[0, g] and options.price[g] < price[n])
         if claims == 0:
             outcome[n] = DELETE
         elif claims == 1:
-            outcome[n] = REPLACE if cheaper else TOO_DEAR
+            outcome[n] = REPLACE if cheaper else TOO_EXPENSIVE
         else:
-            outcome[n] = _why(claims)
+            outcome[n] = _failure_outcome(claims)
         if outcome[n] == DELETE or outcome[n] == REPLACE:
             return n
     return candidates.shape[0]

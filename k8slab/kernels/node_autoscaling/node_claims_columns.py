@@ -10,7 +10,7 @@ import numpy.typing as npt
 from k8slab.kernels.arrays import Ints, Mask
 
 
-class Pods(NamedTuple):
+class ClaimPods(NamedTuple):
     """P pods in C classes.
 
     role      : int8[P]      PENDING, DRAINING or MOVING, which determines whether the pod must be placed
@@ -19,13 +19,13 @@ class Pods(NamedTuple):
     sort_key  : int64[P]     distinct keys that define the scheduling order
     """
 
-    duty: npt.NDArray[np.int8]
+    role: npt.NDArray[np.int8]
     pod_class: npt.NDArray[np.int32]
     request: Ints
-    turn: Ints
+    sort_key: Ints
 
 
-class Nodes(NamedTuple):
+class ClaimNodes(NamedTuple):
     """M nodes in search order: existing nodes first, and upcoming nodes from index `ready` on.
 
     row      : int64[M]          row in `free`; for existing nodes also the column in `on_node`
@@ -40,7 +40,7 @@ class Nodes(NamedTuple):
 
     row: Ints
     ready: int
-    coming: Ints
+    upcoming: Ints
     is_open: Mask
     free: Ints
     on_node: Mask
@@ -48,7 +48,7 @@ class Nodes(NamedTuple):
     start: Ints
 
 
-class Options(NamedTuple):
+class LaunchOptions(NamedTuple):
     """G launch options, each an instance type in a node pool. The K pools are in order of precedence.
 
     on_option : bool[C, G]   whether the class may use the option and the option can be launched now
@@ -60,7 +60,7 @@ class Options(NamedTuple):
     """
 
     on_option: Mask
-    room: Ints
+    available: Ints
     capacity: Ints
     pool: Ints
     price: npt.NDArray[np.float64]

@@ -13,13 +13,28 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints, Mask
-from k8slab.kernels.node_autoscaling.node_claims import MANY, MOVING, PENDING, STUCK, UPCOMING, charge, has_room
-from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, GAINS, HARD, TAKEN, WANTED
+from k8slab.kernels.node_autoscaling.node_claims import (
+    CLAIM_LIMIT,
+    MOVING,
+    PENDING,
+    UNSCHEDULABLE,
+    UPCOMING,
+    charge,
+    fits_node,
+)
+from k8slab.kernels.scheduling.inter_pod import (
+    AFFINITY,
+    ANTI_AFFINITY,
+    CONFLICTING_PORTS,
+    HARD_SPREAD,
+    INCREMENTS,
+    USED_PORTS,
+)
 
 
-class Wishes(NamedTuple):
+class RelaxationSteps(NamedTuple):
     """The relaxation steps of K kinds of pods. The first step has all preferences, and each later one drops one.
 
     A step has one or more variants of the pod spec, and a node must satisfy all of them.
@@ -27,7 +42,7 @@ class Wishes(NamedTuple):
     kind         : int32[P]      kind of each pod; pods of one kind have equal constraints
     step         : int64[K + 1]  the steps of kind k are step[k] to step[k + 1], exclusive
     variant      : int64[S + 1]  the variants of step s are variant[s] to variant[s + 1], exclusive
-    key          : int64[V, 2]   selector class and host port class of each variant; see `Relations`
+    key          : int64[V, 2]   selector class and host port class of each variant; see `InterPodTables`
     base_variant : int64[K]      the variant under which a placed pod counts for other pods
     retry        : bool[K]       whether to retry an unplaced pod, because other placements can make it feasible
     label        : int64[S]      node label and taint requirements of each step, as a row of the next two arrays
@@ -37,16 +52,16 @@ class Wishes(NamedTuple):
 
     kind: npt.NDArray[np.int32]
     step: Ints
-    voice: Ints
+    variant: Ints
     key: Ints
-    own: Ints
-    again: Mask
+    base_variant: Ints
+    retry: Mask
     label: Ints
     on_host: Mask
     on_option: Mask
 
 
-class Hosts(NamedTuple):
+class TopologyHosts(NamedTuple):
     """The H hosts on which pods are counted, in D topology domains.
 
     of_node : int64[M]     host of each node in `Nodes`
@@ -62,10 +77,10 @@ class Hosts(NamedTuple):
     new: Ints
     domain: Ints
     ranked: Ints
-    lost: Ints
+    contribution: Ints
 
 
-class Counts(NamedTuple):
+class TopologyCounts(NamedTuple):
     """Inter-pod counters, which are restored before a kernel returns.
 
     amounts, totals, ports : as in `kernels.scheduling.inter_pod`
@@ -83,168 +98,168 @@ class Counts(NamedTuple):
 # -- inter-pod filters -----------------------------------------------------------------
 
 
-@borrowing_kernel
-def _weigh(step, wishes, relations, counts):
+@no_refcount_kernel
+def _compute_limits(step, steps, relations, counts):
     """Fill `counts.limit` with the current maximum pod count for spread and the minimum for affinity."""
     start, rows, limit = relations.start, relations.rows, counts.limit
-    for v in range(wishes.voice[step], wishes.voice[step + 1]):
-        kin = wishes.key[v, 0]
-        for j in range(start[HARD, kin], start[HARD, kin + 1]):
+    for v in range(steps.variant[step], steps.variant[step + 1]):
+        selector_class = steps.key[v, 0]
+        for j in range(start[HARD_SPREAD, selector_class], start[HARD_SPREAD, selector_class + 1]):
             first, size = relations.counter[rows[j, 0], 1], relations.counter[rows[j, 0], 2]
-            least, seen = np.int64(2**31 - 1), 0
+            min_count, domains = np.int64(2**31 - 1), 0
             for slot in range(first + 1, first + 1 + size):
                 if counts.hosts[slot] > 0:
-                    seen += 1
-                    least = min(least, counts.amounts[slot])
-            limit[j] = rows[j, 2] + (least if seen >= rows[j, 3] else 0)
-        wanted = 0  # The first pod of a self-affine group may use any node that has the topology key.
-        for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
+                    domains += 1
+                    min_count = min(min_count, counts.amounts[slot])
+            limit[j] = rows[j, 2] + (min_count if domains >= rows[j, 3] else 0)
+        required = 0  # The first pod of a self-affine group may use any node that has the topology key.
+        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
             if rows[j, 2] == 0 or counts.totals[rows[j, 0]] > 0:
-                wanted = 1
-        for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
-            limit[j] = wanted
+                required = 1
+        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
+            limit[j] = required
 
 
-@borrowing_kernel
-def _suits(step, host, wishes, relations, counts):
-    """Return whether a host satisfies a step, ignoring resources. Call `_weigh` first."""
+@no_refcount_kernel
+def _satisfies(step, host, steps, relations, counts):
+    """Return whether a host satisfies a step, ignoring resources. Call `_compute_limits` first."""
     start, rows, counter, amounts = relations.start, relations.rows, relations.counter, counts.amounts
-    if not wishes.on_host[wishes.label[step], host]:
+    if not steps.on_host[steps.label[step], host]:
         return False
-    for v in range(wishes.voice[step], wishes.voice[step + 1]):
-        kin, port = wishes.key[v, 0], wishes.key[v, 1]
-        for j in range(start[CONFLICTING, port], start[CONFLICTING, port + 1]):
+    for v in range(steps.variant[step], steps.variant[step + 1]):
+        selector_class, port = steps.key[v, 0], steps.key[v, 1]
+        for j in range(start[CONFLICTING_PORTS, port], start[CONFLICTING_PORTS, port + 1]):
             if counts.ports[rows[j, 0], host]:
                 return False
-        for j in range(start[HARD, kin], start[HARD, kin + 1]):
-            place = relations.layout[rows[j, 1], host]
-            if place == 0 or amounts[counter[rows[j, 0], 1] + place] > counts.limit[j]:
+        for j in range(start[HARD_SPREAD, selector_class], start[HARD_SPREAD, selector_class + 1]):
+            slot = relations.layout[rows[j, 1], host]
+            if slot == 0 or amounts[counter[rows[j, 0], 1] + slot] > counts.limit[j]:
                 return False
-        for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
-            place = relations.layout[rows[j, 1], host]
-            if place == 0 or amounts[counter[rows[j, 0], 1] + place] < counts.limit[j]:
+        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
+            slot = relations.layout[rows[j, 1], host]
+            if slot == 0 or amounts[counter[rows[j, 0], 1] + slot] < counts.limit[j]:
                 return False
-        for j in range(start[AWAY, kin], start[AWAY, kin + 1]):
+        for j in range(start[ANTI_AFFINITY, selector_class], start[ANTI_AFFINITY, selector_class + 1]):
             if amounts[counter[rows[j, 0], 1] + relations.layout[rows[j, 1], host]] > 0:
                 return False
     return True
 
 
-@borrowing_kernel
-def _count(pod, host, sign, wishes, relations, counts):
+@no_refcount_kernel
+def _count_pod(pod, host, sign, steps, relations, counts):
     """Add a pod to the counters of a host (sign 1), or remove it (sign -1)."""
-    start, rows, own = relations.start, relations.rows, wishes.own[wishes.kind[pod]]
-    kin, port = wishes.key[own, 0], wishes.key[own, 1]
-    for j in range(start[GAINS, kin], start[GAINS, kin + 1]):
+    start, rows, variant = relations.start, relations.rows, steps.base_variant[steps.kind[pod]]
+    selector_class, port = steps.key[variant, 0], steps.key[variant, 1]
+    for j in range(start[INCREMENTS, selector_class], start[INCREMENTS, selector_class + 1]):
         t = rows[j, 0]
         slot = relations.layout[relations.counter[t, 0], host]
         if slot > 0:
             counts.amounts[relations.counter[t, 1] + slot] += sign * rows[j, 1]
             counts.totals[t] += sign * rows[j, 1]
-    for j in range(start[TAKEN, port], start[TAKEN, port + 1]):
+    for j in range(start[USED_PORTS, port], start[USED_PORTS, port + 1]):
         counts.ports[rows[j, 0], host] = sign > 0
 
 
-@borrowing_kernel
-def _take_away(host, sign, hosts, relations, counts):
+@no_refcount_kernel
+def _count_host(host, sign, hosts, relations, counts):
     """Remove a host and its pods from the counters (sign -1), or restore them (sign 1)."""
     for t in range(relations.counter.shape[0]):
         slot = relations.layout[relations.counter[t, 0], host]
         if slot > 0:
-            counts.amounts[relations.counter[t, 1] + slot] += sign * hosts.lost[t, host]
-            counts.totals[t] += sign * hosts.lost[t, host]
+            counts.amounts[relations.counter[t, 1] + slot] += sign * hosts.contribution[t, host]
+            counts.totals[t] += sign * hosts.contribution[t, host]
             counts.hosts[relations.counter[t, 1] + slot] += sign
 
 
 # -- the NodeClaim -----------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _could_be(c, step, g, used, pods, options, wishes):
+@no_refcount_kernel
+def _fits_option(c, step, g, used, pods, options, steps):
     """Return whether option g fits a pod of class c in addition to `used`."""
-    holds = options.on_option[c, g] and wishes.on_option[wishes.label[step], g]
+    fits = options.on_option[c, g] and steps.on_option[steps.label[step], g]
     for r in range(used.shape[0]):
-        want = pods.request[c, r]
-        holds = holds and (want <= 0 or used[r] + want <= options.room[g, r])
-    return holds
+        request = pods.request[c, r]
+        fits = fits and (request <= 0 or used[r] + request <= options.available[g, r])
+    return fits
 
 
-@borrowing_kernel
-def _narrow(c, step, pods, options, wishes, left, used):
+@no_refcount_kernel
+def _narrow_claim(c, step, pods, options, steps, claim_options, used):
     """Add a pod to the claim if one of its options fits the pod too, and return whether it was added."""
     found = False
-    for g in range(left.shape[0]):
-        found = found or (left[g] and _could_be(c, step, g, used, pods, options, wishes))
+    for g in range(claim_options.shape[0]):
+        found = found or (claim_options[g] and _fits_option(c, step, g, used, pods, options, steps))
     if found:
-        for g in range(left.shape[0]):
-            left[g] = left[g] and _could_be(c, step, g, used, pods, options, wishes)
+        for g in range(claim_options.shape[0]):
+            claim_options[g] = claim_options[g] and _fits_option(c, step, g, used, pods, options, steps)
         for r in range(used.shape[0]):
             used[r] += pods.request[c, r]
     return found
 
 
-@borrowing_kernel
-def _opened(c, step, pods, options, remaining, nothing, wishes, hosts, relations, counts, able):
+@no_refcount_kernel
+def _cheapest_option(c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible):
     """Return the cheapest option that fits the pod in the first pool that has one, or -1.
 
     zero_usage : int64[R]  zeros
     feasible   : bool[G]   output: all options that fit in the same pool and domain
     """
     for k in range(remaining.shape[0]):
-        for g in range(able.shape[0]):
-            able[g] = options.pool[g] == k and _could_be(c, step, g, nothing, pods, options, wishes)
-            for r in range(nothing.shape[0]):
-                able[g] = able[g] and options.capacity[g, r] <= remaining[k, r]
-        for i in range(able.shape[0]):
+        for g in range(feasible.shape[0]):
+            feasible[g] = options.pool[g] == k and _fits_option(c, step, g, zero_usage, pods, options, steps)
+            for r in range(zero_usage.shape[0]):
+                feasible[g] = feasible[g] and options.capacity[g, r] <= remaining[k, r]
+        for i in range(feasible.shape[0]):
             best = hosts.ranked[i]
-            if able[best] and _suits(step, hosts.empty[hosts.domain[best]], wishes, relations, counts):
-                for g in range(able.shape[0]):
-                    able[g] = able[g] and hosts.domain[g] == hosts.domain[best]
+            if feasible[best] and _satisfies(step, hosts.empty[hosts.domain[best]], steps, relations, counts):
+                for g in range(feasible.shape[0]):
+                    feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
                 return best
     return -1
 
 
-@borrowing_kernel
-def _launch(c, best, able, pods, options, remaining, left, used):
+@no_refcount_kernel
+def _open_claim(c, best, feasible, pods, options, remaining, claim_options, used):
     """Open the claim with the `feasible` options and a first pod of class c. `best` is any of the options."""
     for r in range(used.shape[0]):
         largest = 0
-        for g in range(able.shape[0]):
-            largest = max(largest, options.capacity[g, r] if able[g] else 0)
+        for g in range(feasible.shape[0]):
+            largest = max(largest, options.capacity[g, r] if feasible[g] else 0)
         remaining[options.pool[best], r] -= largest
         used[r] = pods.request[c, r]
-    for g in range(able.shape[0]):
-        left[g] = able[g]
+    for g in range(feasible.shape[0]):
+        claim_options[g] = feasible[g]
 
 
 # -- scheduling simulation ---------------------------------------------------------------
 
 
-@borrowing_kernel
-def _first_node(c, step, pods, nodes, wishes, hosts, relations, counts):
+@no_refcount_kernel
+def _first_node(c, step, pods, nodes, steps, hosts, relations, counts):
     """Return the first feasible node for a pod, or the number of nodes if there is none."""
     node = 0
     while node < nodes.row.shape[0] and not (
-        has_room(c, node, pods, nodes) and _suits(step, hosts.of_node[node], wishes, relations, counts)
+        fits_node(c, node, pods, nodes) and _satisfies(step, hosts.of_node[node], steps, relations, counts)
     ):
         node += 1
     return node
 
 
-@borrowing_kernel
-def _undo(queue, launched, pods, nodes, wishes, hosts, relations, counts, target):
+@no_refcount_kernel
+def _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, target):
     """Undo all placements. `claim_host` is the host that represents the claim."""
     for i in range(queue.shape[0]):
         pod, node = queue[i], target[queue[i]]
         if node >= 0:
-            there = node < nodes.row.shape[0]
-            _count(pod, hosts.of_node[node] if there else launched, -1, wishes, relations, counts)
-            if there:
+            on_node = node < nodes.row.shape[0]
+            _count_pod(pod, hosts.of_node[node] if on_node else claim_host, -1, steps, relations, counts)
+            if on_node:
                 charge(pods.pod_class[pod], node, pods, nodes, -1)
 
 
 @kernel
-def schedule_in_company(queue, closed, pods, nodes, options, wishes, hosts, relations, counts, target, left):
+def schedule_with_constraints(queue, closed, pods, nodes, options, steps, hosts, relations, counts, target, claim_options):
     """Place each pod on the first feasible node, or else on the single claim.
 
     Returns the number of claims (0 or 1) or a failure code, as `node_claims.schedule` does in strict mode with one
@@ -256,55 +271,55 @@ def schedule_in_company(queue, closed, pods, nodes, options, wishes, hosts, rela
     target        : int64[P]  -1 on entry; output: a node, M for the claim, or -1
     claim_options : bool[G]   output: remaining options of the claim
     """
-    count, new, line = queue.shape[0], nodes.row.shape[0], np.arange(queue.shape[0])
-    nothing, used = np.zeros((2, pods.request.shape[1]), dtype=np.int64)
-    able, remaining = np.zeros(left.shape[0], dtype=np.bool_), options.remaining.copy()
+    count, claim_target, ring = queue.shape[0], nodes.row.shape[0], np.arange(queue.shape[0])
+    zero_usage, used = np.zeros((2, pods.request.shape[1]), dtype=np.int64)
+    feasible, remaining = np.zeros(claim_options.shape[0], dtype=np.bool_), options.remaining.copy()
     for i in range(closed.shape[0]):
-        _take_away(hosts.of_node[closed[i]], -1, hosts, relations, counts)
-    at, waiting, in_vain, claims, failed, launched = 0, count, 0, 0, 0, -1
-    while in_vain < waiting and failed == 0:
-        i = line[at]
-        at, waiting, pod = (at + 1) % count, waiting - 1, queue[i]
-        c, kind, node, host = pods.pod_class[pod], wishes.kind[pod], -1, -1
-        step = wishes.step[kind]
-        while node < 0 and failed == 0 and step < wishes.step[kind + 1]:
-            _weigh(step, wishes, relations, counts)
-            node, host = _first_node(c, step, pods, nodes, wishes, hosts, relations, counts), launched
-            if node < new:
+        _count_host(hosts.of_node[closed[i]], -1, hosts, relations, counts)
+    head, queued, failures, claims, failed, claim_host = 0, count, 0, 0, 0, -1
+    while failures < queued and failed == 0:
+        i = ring[head]
+        head, queued, pod = (head + 1) % count, queued - 1, queue[i]
+        c, kind, node, host = pods.pod_class[pod], steps.kind[pod], -1, -1
+        step = steps.step[kind]
+        while node < 0 and failed == 0 and step < steps.step[kind + 1]:
+            _compute_limits(step, steps, relations, counts)
+            node, host = _first_node(c, step, pods, nodes, steps, hosts, relations, counts), claim_host
+            if node < claim_target:
                 host = hosts.of_node[node]
-                if pods.duty[pod] == MOVING and node >= nodes.ready:
+                if pods.role[pod] == MOVING and node >= nodes.ready:
                     failed = UPCOMING
             elif not (
                 claims == 1
-                and _suits(step, launched, wishes, relations, counts)
-                and _narrow(c, step, pods, options, wishes, left, used)
+                and _satisfies(step, claim_host, steps, relations, counts)
+                and _narrow_claim(c, step, pods, options, steps, claim_options, used)
             ):
-                best = _opened(c, step, pods, options, remaining, nothing, wishes, hosts, relations, counts, able)
+                best = _cheapest_option(c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible)
                 if best < 0:
                     node = -1
                 elif claims == 1:
-                    failed = MANY
+                    failed = CLAIM_LIMIT
                 else:
-                    _launch(c, best, able, pods, options, remaining, left, used)
-                    claims, launched = 1, hosts.new[hosts.domain[best]]
-                    host = launched
+                    _open_claim(c, best, feasible, pods, options, remaining, claim_options, used)
+                    claims, claim_host = 1, hosts.new[hosts.domain[best]]
+                    host = claim_host
             step += 1
         if failed != 0:
             continue
         if node >= 0:
-            if node < new:
+            if node < claim_target:
                 charge(c, node, pods, nodes, 1)
-            _count(pod, host, 1, wishes, relations, counts)
-            target[pod], in_vain = node, 0
-        elif wishes.again[kind]:
-            line[(at + waiting) % count] = i
-            waiting, in_vain = waiting + 1, in_vain + 1
-        elif pods.duty[pod] != PENDING:
-            failed = STUCK
-    for k in range(waiting):
-        if failed == 0 and pods.duty[queue[line[(at + k) % count]]] != PENDING:
-            failed = STUCK
-    _undo(queue, launched, pods, nodes, wishes, hosts, relations, counts, target)
+            _count_pod(pod, host, 1, steps, relations, counts)
+            target[pod], failures = node, 0
+        elif steps.retry[kind]:
+            ring[(head + queued) % count] = i
+            queued, failures = queued + 1, failures + 1
+        elif pods.role[pod] != PENDING:
+            failed = UNSCHEDULABLE
+    for k in range(queued):
+        if failed == 0 and pods.role[queue[ring[(head + k) % count]]] != PENDING:
+            failed = UNSCHEDULABLE
+    _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, target)
     for i in range(closed.shape[0]):
-        _take_away(hosts.of_node[closed[i]], 1, hosts, relations, counts)
+        _count_host(hosts.of_node[closed[i]], 1, hosts, relations, counts)
     return failed if failed != 0 else claims

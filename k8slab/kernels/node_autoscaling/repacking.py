@@ -14,10 +14,10 @@ from k8slab.kernels._numba.jit import kernel
 @kernel
 def _fits(request, c, free, node):
     """Return whether a pod of class c fits. The node may be overcommitted on resources not requested."""
-    room = True
+    fits = True
     for r in range(request.shape[1]):
-        room = room and (request[c, r] <= 0 or request[c, r] <= free[node, r])
-    return room
+        fits = fits and (request[c, r] <= 0 or request[c, r] <= free[node, r])
+    return fits
 
 
 @kernel
@@ -27,7 +27,7 @@ def _charge(request, c, free, node, sign):
 
 
 @kernel
-def pack_new(group_class, group_count, request, allowed, room, most, placed, taken):
+def pack_new(group_class, group_count, request, allowed, available, max_nodes, placed, taken):
     """Pack pods onto new nodes of one template by first-fit decreasing. Return the number of nodes used.
 
     group_class : int32[G]     class of each group of equivalent pods, in packing order
@@ -43,70 +43,70 @@ def pack_new(group_class, group_count, request, allowed, room, most, placed, tak
     added, in order, and the rest go to new nodes. A new node that receives no pod is kept, and no further node is
     added while it is empty.
     """
-    free = np.empty((most, room.shape[0]), dtype=np.int64)
-    empty = np.ones(most, dtype=np.bool_)
+    free = np.empty((max_nodes, available.shape[0]), dtype=np.int64)
+    empty = np.ones(max_nodes, dtype=np.bool_)
     added = used = 0
     stop = False
     taken[:] = 0
     for g in range(group_class.shape[0]):
-        c, left = group_class[g], group_count[g]
+        c, remaining = group_class[g], group_count[g]
         node = 0
-        while left > 0 and node < added and allowed[c]:
+        while remaining > 0 and node < added and allowed[c]:
             if _fits(request, c, free, node):
                 _charge(request, c, free, node, 1)
                 used += 1 if empty[node] else 0
                 empty[node] = False
-                left -= 1
+                remaining -= 1
             else:
                 node += 1
-        while left > 0 and not stop:
+        while remaining > 0 and not stop:
             if added and empty[added - 1]:
                 break  # Another empty node would reject the pod too.
-            if added == most:
+            if added == max_nodes:
                 stop = True
                 break
             # Copy by element: for a slice assignment numba also compiles the shape error message, which takes 5 s.
-            for r in range(room.shape[0]):
-                free[added, r] = room[r]
+            for r in range(available.shape[0]):
+                free[added, r] = available[r]
             added += 1
             node = added - 1
-            while left > 0 and allowed[c] and _fits(request, c, free, node):
+            while remaining > 0 and allowed[c] and _fits(request, c, free, node):
                 _charge(request, c, free, node, 1)
                 used += 1 if empty[node] else 0
                 empty[node] = False
-                left -= 1
-        placed[g] = group_count[g] - left
-        for r in range(room.shape[0]):
+                remaining -= 1
+        placed[g] = group_count[g] - remaining
+        for r in range(available.shape[0]):
             taken[r] += placed[g] * request[c, r]
     return used
 
 
 @kernel
-def _empty_one(node, head, following, pod_class, request, allowed, free, is_open, trial):
+def _drain_node(node, head, next_pod, pod_class, request, allowed, free, is_open, destination):
     """Move all pods of a node to other nodes and return -1, or undo and return the pod that does not fit.
 
     destination : int64[P]  output: new node of each pod
     """
     pod = head[node]
     while pod >= 0:
-        c, trial[pod] = pod_class[pod], -1
+        c, destination[pod] = pod_class[pod], -1
         for other in range(free.shape[0]):
             if other != node and is_open[other] and allowed[c, other] and _fits(request, c, free, other):
-                trial[pod] = other
+                destination[pod] = other
                 _charge(request, c, free, other, 1)
                 break
-        if trial[pod] < 0:
-            back = head[node]
-            while back != pod:
-                _charge(request, pod_class[back], free, trial[back], -1)
-                back = following[back]
+        if destination[pod] < 0:
+            moved = head[node]
+            while moved != pod:
+                _charge(request, pod_class[moved], free, destination[moved], -1)
+                moved = next_pod[moved]
             return pod
-        pod = following[pod]
+        pod = next_pod[pod]
     return -1
 
 
 @kernel
-def empty_each(nodes, head, following, pod_class, request, allowed, free, is_open, target, stuck):
+def simulate_each_drain(nodes, head, next_pod, pod_class, request, allowed, free, is_open, target, unplaced):
     """Simulate the drain of each node independently.
 
     nodes     : int64[K]
@@ -120,24 +120,24 @@ def empty_each(nodes, head, following, pod_class, request, allowed, free, is_ope
     target    : int64[P]       output: new node of each pod on a removable node; other entries are unchanged
     unplaced  : int64[K]       output: the first pod that does not fit, or -1 if the node is removable
     """
-    trial = np.empty(target.shape[0], dtype=np.int64)
+    destination = np.empty(target.shape[0], dtype=np.int64)
     for k in range(nodes.shape[0]):
         node = nodes[k]
-        stuck[k] = _empty_one(node, head, following, pod_class, request, allowed, free, is_open, trial)
+        unplaced[k] = _drain_node(node, head, next_pod, pod_class, request, allowed, free, is_open, destination)
         pod = head[node]
-        while stuck[k] < 0 and pod >= 0:
-            target[pod] = trial[pod]
+        while unplaced[k] < 0 and pod >= 0:
+            target[pod] = destination[pod]
             _charge(request, pod_class[pod], free, target[pod], -1)
-            pod = following[pod]
+            pod = next_pod[pod]
 
 
 @kernel
-def link(pods, nodes, head, last, following):
+def link_pods_by_node(pods, nodes, head, last, next_pod):
     """Build linked lists of `pods` by `nodes`, both int64[n], in input order. The outputs are -1 on entry."""
     for i in range(pods.shape[0]):
         pod, node = pods[i], nodes[i]
         if head[node] < 0:
             head[node] = pod
         else:
-            following[last[node]] = pod
+            next_pod[last[node]] = pod
         last[node] = pod

@@ -10,12 +10,12 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Ints
 from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, UNREADY, charge
 
 
-class Eligibility(NamedTuple):
+class EligibilityRules(NamedTuple):
     """Eligibility settings.
 
     unready_enabled : whether unready nodes may be removed
@@ -27,12 +27,12 @@ class Eligibility(NamedTuple):
 
     unready_enabled: bool
     threshold: npt.NDArray[np.float64]
-    shared: Ints
+    resource_rows: Ints
     gpu_group: npt.NDArray[np.bool_]
     gpu_rows: Ints
 
 
-class Nodes(NamedTuple):
+class ScaleDownNodes(NamedTuple):
     """The node arrays that eligibility depends on.
 
     condition         : int8[>= N]  see `cluster_snapshot`
@@ -46,44 +46,44 @@ class Nodes(NamedTuple):
     free: Ints
 
 
-@borrowing_kernel
-def utilization(node, nodes, left_out, k, rules):
+@no_refcount_kernel
+def utilization(node, nodes, ignored, k, rules):
     """Return the utilization of a node in a group, or NaN if it has none of a non-GPU resource.
 
     ignored : int64[K, R]  row k holds the requests excluded from usage and capacity; K = 0 if there are none
     """
-    most, is_gpu = 0.0, rules.gpu_group[nodes.group[node]] and rules.gpu_rows.shape[0] > 0
-    rows = rules.gpu_rows if is_gpu else rules.shared
+    highest, is_gpu = 0.0, rules.gpu_group[nodes.group[node]] and rules.gpu_rows.shape[0] > 0
+    rows = rules.gpu_rows if is_gpu else rules.resource_rows
     for i in range(rows.shape[0]):
-        has, out = nodes.allocatable[node, rows[i]], left_out[k, rows[i]] if left_out.shape[0] else 0
-        if has > 0:
+        capacity, excluded = nodes.allocatable[node, rows[i]], ignored[k, rows[i]] if ignored.shape[0] else 0
+        if capacity > 0:
             # If ignored pods take all of the capacity, 0 / 0 counts as 0.
-            used = has - nodes.free[node, rows[i]] - out
-            most = max(most, used / (has - out) if used > 0 else 0.0)
+            used = capacity - nodes.free[node, rows[i]] - excluded
+            highest = max(highest, used / (capacity - excluded) if used > 0 else 0.0)
         elif not is_gpu:
             return np.nan
-    return most
+    return highest
 
 
-@borrowing_kernel
-def _is_idle(node, nodes, left_out, k, rules):
+@no_refcount_kernel
+def _is_eligible(node, nodes, ignored, k, rules):
     if nodes.condition[node] == ABSENT or nodes.group[node] < 0:
         return False
-    used = utilization(node, nodes, left_out, k, rules)
+    used = utilization(node, nodes, ignored, k, rules)
     if nodes.condition[node] == UNREADY:
         return rules.unready_enabled and not np.isnan(used)
     return used <= rules.threshold[nodes.group[node]]
 
 
-@borrowing_kernel
-def worth_trying(rows, nodes, left_out, rules, idle):
+@no_refcount_kernel
+def update_eligibility(rows, nodes, ignored, rules, eligible):
     """Update `eligible`, bool[>= N], for the nodes in `rows`, int64[K]. See `utilization` for `ignored`."""
     for k in range(rows.shape[0]):
-        idle[rows[k]] = _is_idle(rows[k], nodes, left_out, k, rules)
+        eligible[rows[k]] = _is_eligible(rows[k], nodes, ignored, k, rules)
 
 
-@borrowing_kernel
-def still_worth_trying(pods, rows, request, nodes, left_out, rules, idle):
+@no_refcount_kernel
+def apply_reservations(pods, rows, request, nodes, ignored, rules, eligible):
     """Clear `eligible` for nodes that exceed the threshold once reserved pods are included.
 
     pods, rows : int64[K]     reserved pods and their nodes
@@ -92,6 +92,6 @@ def still_worth_trying(pods, rows, request, nodes, left_out, rules, idle):
     for k in range(rows.shape[0]):
         charge(request[pods[k]], nodes.free[rows[k]], 1)
     for k in range(rows.shape[0]):
-        idle[rows[k]] = idle[rows[k]] and _is_idle(rows[k], nodes, left_out, k, rules)
+        eligible[rows[k]] = eligible[rows[k]] and _is_eligible(rows[k], nodes, ignored, k, rules)
     for k in range(rows.shape[0]):
         charge(request[pods[k]], nodes.free[rows[k]], -1)

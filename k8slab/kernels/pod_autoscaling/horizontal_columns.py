@@ -24,17 +24,17 @@ WITHIN, TOO_FEW, TOO_MANY, UP_LIMIT, DOWN_LIMIT = 0, 1, 2, 3, 4
 MAX, MIN, DISABLED_POLICY = 0, 1, 2
 # Rows of HpaVerdict.reasons (AbleToScale, ScalingActive, ScalingLimited), then the reason codes of each row.
 ABLE, ACTIVE, LIMITED = 0, 1, 2
-GOT_SCALE, READY, DOWN_HELD, UP_HELD, RESCALED, WRITE_FAILED = 0, 1, 2, 3, 4, 5
-UNKNOWN_REASON, VALID, SWITCHED_OFF, SHARED_SELECTOR, FIRST_FAILURE = 0, 1, 2, 3, 4
+GOT_SCALE, READY, DOWN_STABILIZED, UP_STABILIZED, RESCALED, WRITE_FAILED = 0, 1, 2, 3, 4, 5
+UNKNOWN_REASON, VALID, SCALING_DISABLED, AMBIGUOUS_SELECTOR, FIRST_FAILURE = 0, 1, 2, 3, 4
 LIMIT_REASON = 1
 UP, DOWN = 0, 1
 # Columns of HpaCounts.sums.
-COUNTED, UNREADY, MISSING, USED, ASKED, ASKED_UNREADY, ASKED_MISSING, FILLED_MISSING = 0, 1, 2, 3, 4, 5, 6, 7
+COUNTED, UNREADY, MISSING, USED, REQUESTED, REQUESTED_UNREADY, REQUESTED_MISSING, ASSUMED_MISSING = 0, 1, 2, 3, 4, 5, 6, 7
 MAX_INT32 = 2**31 - 1
 MAX_INT64 = 2**63 - 1
 
 
-class Pods(NamedTuple):
+class HpaPods(NamedTuple):
     """The n pods that belong to workloads. Only the pods of scale targets are evaluated.
 
     row, owner : int64[n], int32[n]  state row and workload, in any order
@@ -64,12 +64,12 @@ class Pods(NamedTuple):
     request: Ints
     used: Ints
     taken_ns: Ints
-    own: Ints
-    own_request: Ints
-    own_taken_ns: Ints
+    custom: Ints
+    custom_request: Ints
+    custom_taken_ns: Ints
 
 
-class Counts(NamedTuple):
+class HpaCounts(NamedTuple):
     """Pod counts and sums per metric and per scale target.
 
     sums       : int64[M, 8]  numbers of COUNTED, UNREADY and MISSING pods; usage and requests of the counted pods;
@@ -90,12 +90,12 @@ class Counts(NamedTuple):
     serving: Ints
     ready: Ints
     matched: Ints
-    alters: Mask
+    time_dependent: Mask
     settled_ns: Ints
-    kept: Mask
+    cached: Mask
 
 
-class Sources(NamedTuple):
+class UsageSources(NamedTuple):
     """Inputs from which pod usage is computed. See kernels.pod_autoscaling.pod_usage.
 
     owner     : int64[H]  workload of each autoscaler
@@ -116,8 +116,8 @@ class Sources(NamedTuple):
     cpu: int
     curve: Floats
     load_of: Ints
-    each: Ints
-    described: Ints
+    pod_load: Ints
+    declared: Ints
     share: Ints
     node: npt.NDArray[np.int32]
     runs_ns: Ints
@@ -125,7 +125,7 @@ class Sources(NamedTuple):
     interval_ns: int
 
 
-class Metrics(NamedTuple):
+class HpaMetrics(NamedTuple):
     """The M metrics of all autoscalers, grouped by autoscaler.
 
     first    : int64[H + 1]  offset of each autoscaler's metrics
@@ -152,7 +152,7 @@ class Metrics(NamedTuple):
     failure: Bytes
 
 
-class Rules(NamedTuple):
+class HpaRules(NamedTuple):
     """The configuration of the H autoscalers. An axis of length 2 is indexed by UP and DOWN.
 
     min_replicas, max_replicas : int64[H]
@@ -168,11 +168,11 @@ class Rules(NamedTuple):
     periods_ns : int64[3]  CPU initialization period, initial readiness delay, sample window
     """
 
-    least: Ints
-    most: Ints
+    min_replicas: Ints
+    max_replicas: Ints
     spec: Ints
     ambiguous: Mask
-    by_rules: Mask
+    has_behavior: Mask
     tolerance: Floats
     window_ns: Ints
     select: Bytes
@@ -183,7 +183,7 @@ class Rules(NamedTuple):
     periods_ns: Ints
 
 
-class Memory(NamedTuple):
+class HpaHistory(NamedTuple):
     """Recommendation and scale event history. Consecutive equal recommendations share one slot.
 
     seen        : bool[H]      whether the autoscaler has been synced
@@ -204,7 +204,7 @@ class Memory(NamedTuple):
     steps_at: Ints
 
 
-class Verdict(NamedTuple):
+class HpaVerdict(NamedTuple):
     """The result of one sync.
 
     proposal    : int64[M]  replicas proposed for each metric, -1 if it could not be evaluated
@@ -218,7 +218,7 @@ class Verdict(NamedTuple):
     steady      : bool[H]     later syncs give the same result if pods and samples do not change
     """
 
-    wanted: Ints
+    proposal: Ints
     usage: Ints
     utilization: Ints
     proposed: Ints

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 
 PPM = 1_000_000
 
 
-@borrowing_kernel
-def _by_share(p, owner, resource, request, described, share):
+@no_refcount_kernel
+def _usage_from_request(p, owner, resource, request, declared, share):
     # Multiply in two parts, because bytes times millionths can overflow int64.
-    part = share[p, resource] if p < share.shape[0] else PPM
-    described_here = 0 <= owner < described.shape[0]
-    asked = described[owner, resource] if described_here else request[p, resource]
-    return asked // PPM * part + asked % PPM * part // PPM
+    ppm = share[p, resource] if p < share.shape[0] else PPM
+    is_declared = 0 <= owner < declared.shape[0]
+    requested = declared[owner, resource] if is_declared else request[p, resource]
+    return requested // PPM * ppm + requested % PPM * ppm // PPM
 
 
-@borrowing_kernel
-def full_use(rows, resource, request, described, share, owner, used):
+@no_refcount_kernel
+def full_usage(rows, resource, request, declared, share, owner, used):
     """Compute `pod_usage` assuming that all containers run and no load is shared. `owner` is int32[P]."""
     for i in range(rows.shape[0]):
-        used[i] = _by_share(rows[i], owner[rows[i]], resource, request, described, share)
+        used[i] = _usage_from_request(rows[i], owner[rows[i]], resource, request, declared, share)
 
 
-@borrowing_kernel
-def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns, ready_ns, now_ns, used):
+@no_refcount_kernel
+def pod_usage(rows, resource, request, declared, share, owner, pod_load, runs_ns, ready_ns, now_ns, used):
     """Compute the usage of one resource by the given pods.
 
     rows     : int64[n]
@@ -40,17 +40,17 @@ def use_of_pods(rows, resource, request, described, share, owner, each, runs_ns,
     """
     for i in range(rows.shape[0]):
         p = rows[i]
-        load = each[owner[i]] if 0 <= owner[i] < each.shape[0] else -1
+        load = pod_load[owner[i]] if 0 <= owner[i] < pod_load.shape[0] else -1
         if runs_ns[p] > now_ns:
             used[i] = 0
         elif load >= 0:
             used[i] = load if ready_ns[p] <= now_ns else 0
         else:
-            used[i] = _by_share(p, owner[i], resource, request, described, share)
+            used[i] = _usage_from_request(p, owner[i], resource, request, declared, share)
 
 
-@borrowing_kernel
-def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, each):
+@no_refcount_kernel
+def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, pod_load):
     """Divide each workload's current load equally among its ready pods.
 
     curve    : float64[4, L]  mean in mCPU, relative amplitude, peak time in ns and period in ns of each load
@@ -59,21 +59,21 @@ def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, each):
     ready_ns : int64[P]
     pod_load : int64[owners]  output in mCPU; -1 for a workload without a load
     """
-    for owner in range(each.shape[0]):
-        each[owner] = -1 if load_of[owner] < 0 else 0
+    for owner in range(pod_load.shape[0]):
+        pod_load[owner] = -1 if load_of[owner] < 0 else 0
     for i in range(rows.shape[0]):
         owner = owners[i]
-        if owner < each.shape[0] and each[owner] >= 0 and ready_ns[rows[i]] <= now_ns:
-            each[owner] += 1
-    for owner in range(each.shape[0]):
-        if each[owner] >= 0:
+        if owner < pod_load.shape[0] and pod_load[owner] >= 0 and ready_ns[rows[i]] <= now_ns:
+            pod_load[owner] += 1
+    for owner in range(pod_load.shape[0]):
+        if pod_load[owner] >= 0:
             mean, swing, peak, period = curve[:, load_of[owner]]
-            turn = 2 * np.pi * ((now_ns - peak) % period) / period
-            each[owner] = np.int64(np.rint(mean * (1 + swing * np.cos(turn)))) // max(each[owner], 1)
+            angle = 2 * np.pi * ((now_ns - peak) % period) / period
+            pod_load[owner] = np.int64(np.rint(mean * (1 + swing * np.cos(angle)))) // max(pod_load[owner], 1)
 
 
-@borrowing_kernel
-def when_sampled(rows, node, runs_ns, down, at_ns, interval_ns, taken_ns):
+@no_refcount_kernel
+def sample_times(rows, node, runs_ns, down, at_ns, interval_ns, taken_ns):
     """Compute each pod's sample time for a scrape at `at_ns`: `at_ns`, or NEVER if it has no sample.
 
     rows     : int64[n]
@@ -84,7 +84,7 @@ def when_sampled(rows, node, runs_ns, down, at_ns, interval_ns, taken_ns):
     """
     for i in range(rows.shape[0]):
         p = rows[i]
-        seen = node[p] >= 0 and runs_ns[p] <= at_ns - interval_ns
-        if seen and node[p] < down.shape[0] and down[node[p]]:
-            seen = False
-        taken_ns[i] = at_ns if seen else 2**63 - 1
+        sampled = node[p] >= 0 and runs_ns[p] <= at_ns - interval_ns
+        if sampled and node[p] < down.shape[0] and down[node[p]]:
+            sampled = False
+        taken_ns[i] = at_ns if sampled else 2**63 - 1

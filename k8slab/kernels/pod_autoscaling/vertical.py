@@ -21,9 +21,9 @@ MAX_DECAY_EXPONENT = 100
 def _bucket(value, first, ratio, buckets):
     if value < first:
         return 0
-    place = math.log(value * (ratio - 1.0) / first + 1.0) / math.log(ratio)
+    position = math.log(value * (ratio - 1.0) / first + 1.0) / math.log(ratio)
     # Compare as floats, because an infinite value cannot be converted to an integer.
-    return buckets - 1 if place >= buckets - 1 else int(place)
+    return buckets - 1 if position >= buckets - 1 else int(position)
 
 
 @kernel
@@ -71,16 +71,16 @@ def add_samples(workload, value, weight, at_ns, epsilon, first, ratio, half_life
         decayed = abs(weight[i]) * _decay(at_ns[i], w, epsilon, half_life_ns, weights, total, reference_ns)
         b = _bucket(value[i], first, ratio, weights.shape[1])
         if weight[i] < 0.0:
-            left, all_left = weights[w, b] - decayed, total[w] - decayed
+            left, total_left = weights[w, b] - decayed, total[w] - decayed
             weights[w, b] = left if left >= epsilon else 0.0
-            total[w] = all_left if all_left >= epsilon else 0.0
+            total[w] = total_left if total_left >= epsilon else 0.0
         else:
             weights[w, b] += decayed
             total[w] += decayed
 
 
 @kernel
-def percentiles(share, epsilon, first, ratio, weights, total, out):
+def percentiles(quantiles, epsilon, first, ratio, weights, total, out):
     """Find the end of the first bucket at which each workload's cumulative weight reaches each quantile.
 
     quantiles : float64[K]
@@ -95,11 +95,11 @@ def percentiles(share, epsilon, first, ratio, weights, total, out):
             if weights[w, b] >= epsilon:
                 low = b if low < 0 else low
                 high = b
-        for k in range(share.shape[0]):
+        for k in range(quantiles.shape[0]):
             if low < 0:
                 out[w, k] = 0.0
                 continue
-            threshold, partial, b = share[k] * total[w], 0.0, low
+            threshold, partial, b = quantiles[k] * total[w], 0.0, low
             while b < high:
                 partial += weights[w, b]
                 if partial >= threshold:
@@ -130,19 +130,19 @@ def memory_peaks(pod, workload, value, at_ns, oom, interval_ns, window_end_ns, l
         last_ns[p] = at
         if window_end_ns[p] == NO_TIME:
             window_end_ns[p] = at
-        counts = False
+        is_peak = False
         if at < window_end_ns[p]:
             highest = max(peak[p], oom_peak[p])
             if highest != 0.0 and value[i] > highest:
                 out[count, 0], out[count, 1], out[count, 2] = workload[i], highest, -1.0
                 out[count, 3] = window_end_ns[p]
                 count += 1
-                counts = True
+                is_peak = True
         else:
             window_end_ns[p] += (at - window_end_ns[p]) // interval_ns * interval_ns + interval_ns
             peak[p] = oom_peak[p] = 0.0
-            counts = True
-        if counts:
+            is_peak = True
+        if is_peak:
             out[count, 0], out[count, 1], out[count, 2] = workload[i], value[i], 1.0
             out[count, 3] = window_end_ns[p]
             count += 1

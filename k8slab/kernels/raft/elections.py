@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.raft.rng import uniform
 
 Array = Any
@@ -22,13 +22,13 @@ Array = Any
 # Use NumPy integers: Numba compiles a kernel again for each distinct Python integer literal passed to it.
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = map(np.int64, range(4))
 VOTE, VOTE_RESP, HEARTBEAT, HEARTBEAT_RESP, PRE_VOTE, PRE_VOTE_RESP, APPEND = map(np.int64, range(7))
-_REFUSED, _GRANTED = map(np.int64, range(2))
+_REJECTED, _GRANTED = map(np.int64, range(2))
 # Stop conditions: a candidate has a majority, all live members know the leader, or the horizon is reached.
 UNTIL_ELECTED, UNTIL_HEARD, UNTIL_HORIZON = range(3)
 # Capacity for in-flight messages; more are dropped. It holds two all-to-all rounds of a small cluster with margin.
-_MAIL: Final = 1024
+_MAX_IN_FLIGHT: Final = 1024
 _NEVER: Final = np.inf
-_NOBODY: Final = np.int64(-1)
+_NO_MEMBER: Final = np.int64(-1)
 
 
 # A link from the row member to the column member: the range of the uniform one-way delay, and the loss probability.
@@ -52,7 +52,7 @@ _STATE: Final = np.dtype(
 )  # fmt: skip
 # A message. In a request, `says` is the sender's `log`. In a response, it is whether the vote is granted, or whether
 # the follower has the leader's no-op entry.
-_LETTER: Final = np.dtype(
+_MESSAGE: Final = np.dtype(
     [("at", "f8"), ("kind", "i8"), ("source", "i8"), ("target", "i8"), ("term", "i8"), ("says", "i8")]
 )
 
@@ -90,7 +90,7 @@ class ElectionModel(NamedTuple):
     election_entry: bool
 
 
-class _World(NamedTuple):
+class _ElectionState(NamedTuple):
     """The mutable state of a trial.
 
     members   : _STATE[N]
@@ -101,13 +101,13 @@ class _World(NamedTuple):
     """
 
     members: Array
-    mail: Array
+    in_flight: Array
     count: Array
-    dice: Array
+    rng: Array
 
 
-@borrowing_kernel
-def _bits(x):
+@no_refcount_kernel
+def _popcount(x):
     """Return the number of set bits."""
     n = 0
     while x:
@@ -116,266 +116,266 @@ def _bits(x):
     return n
 
 
-@borrowing_kernel
-def _post(m, w, now, kind, source, target, term, says):
+@no_refcount_kernel
+def _send(model, sim, now, kind, source, target, term, payload):
     """Send a message, which may be lost."""
-    if not m.members[target].alive or uniform(w.dice) < m.links[source, target].loss:
+    if not model.members[target].alive or uniform(sim.rng) < model.links[source, target].loss:
         return
-    slot = w.count[0]
-    if slot == w.mail.shape[0]:
-        w.count[4] += 1
+    slot = sim.count[0]
+    if slot == sim.in_flight.shape[0]:
+        sim.count[4] += 1
         return
-    low, high = m.links[source, target].delay_low, m.links[source, target].delay_high
-    w.mail[slot].at = now + low + (high - low) * uniform(w.dice)
-    w.mail[slot].kind = kind
-    w.mail[slot].source = source
-    w.mail[slot].target = target
-    w.mail[slot].term = term
-    w.mail[slot].says = says
-    w.count[0] = slot + 1
+    low, high = model.links[source, target].delay_low, model.links[source, target].delay_high
+    sim.in_flight[slot].at = now + low + (high - low) * uniform(sim.rng)
+    sim.in_flight[slot].kind = kind
+    sim.in_flight[slot].source = source
+    sim.in_flight[slot].target = target
+    sim.in_flight[slot].term = term
+    sim.in_flight[slot].says = payload
+    sim.count[0] = slot + 1
 
 
-@borrowing_kernel
-def _post_all(m, w, now, kind, source, term):
-    for target in range(m.members.shape[0]):
+@no_refcount_kernel
+def _broadcast(model, sim, now, kind, source, term):
+    for target in range(model.members.shape[0]):
         if target != source:
-            _post(m, w, now, kind, source, target, term, w.members[source].log)
+            _send(model, sim, now, kind, source, target, term, sim.members[source].log)
 
 
-@borrowing_kernel
-def _restart_timer(m, w, i, now):
-    w.members[i].timer = now + (w.members[i].patience + m.jitter * uniform(w.dice)) * m.members[i].rate
+@no_refcount_kernel
+def _restart_timer(model, sim, i, now):
+    sim.members[i].timer = now + (sim.members[i].patience + model.jitter * uniform(sim.rng)) * model.members[i].rate
 
 
-@borrowing_kernel
-def _new_patience(m, w, i):
-    w.members[i].patience = m.timeout_low + (m.timeout_high - m.timeout_low) * uniform(w.dice)
+@no_refcount_kernel
+def _draw_timeout(model, sim, i):
+    sim.members[i].patience = model.timeout_low + (model.timeout_high - model.timeout_low) * uniform(sim.rng)
 
 
-@borrowing_kernel
-def _follow(m, w, i, term, leader, now):
+@no_refcount_kernel
+def _become_follower(model, sim, i, term, leader, now):
     """Make member `i` a follower in `term`, which may be higher than its own."""
-    newer = term > w.members[i].term
+    newer = term > sim.members[i].term
     if newer:
-        w.members[i].term = term
-        w.members[i].voted = _NOBODY
-    if w.members[i].role == LEADER or (newer and m.patient_on_new_term):
-        _new_patience(m, w, i)
-        _restart_timer(m, w, i, now)
-    w.members[i].role = FOLLOWER
-    w.members[i].leader = leader
-    w.members[i].beat = _NEVER
+        sim.members[i].term = term
+        sim.members[i].voted = _NO_MEMBER
+    if sim.members[i].role == LEADER or (newer and model.patient_on_new_term):
+        _draw_timeout(model, sim, i)
+        _restart_timer(model, sim, i, now)
+    sim.members[i].role = FOLLOWER
+    sim.members[i].leader = leader
+    sim.members[i].beat = _NEVER
 
 
-@borrowing_kernel
-def _hear_leader(m, w, i, leader, now):
-    w.members[i].leader = leader
-    w.members[i].heard_at = now
-    _restart_timer(m, w, i, now)
+@no_refcount_kernel
+def _record_leader_contact(model, sim, i, leader, now):
+    sim.members[i].leader = leader
+    sim.members[i].heard_at = now
+    _restart_timer(model, sim, i, now)
 
 
-@borrowing_kernel
-def _lead(m, w, i, now):
-    w.members[i].role = LEADER
-    w.members[i].leader = i
-    w.members[i].heard_from = 1 << i
-    w.members[i].timer = now + m.timeout_low * m.members[i].rate if m.check_quorum else _NEVER
-    w.members[i].beat = now + m.heartbeat * m.members[i].rate
-    w.count[2] += 1
-    w.count[3] = i
-    if m.election_entry:
-        w.members[i].log = w.members[i].term
-    _post_all(m, w, now, APPEND if m.election_entry else HEARTBEAT, i, w.members[i].term)
+@no_refcount_kernel
+def _become_leader(model, sim, i, now):
+    sim.members[i].role = LEADER
+    sim.members[i].leader = i
+    sim.members[i].heard_from = 1 << i
+    sim.members[i].timer = now + model.timeout_low * model.members[i].rate if model.check_quorum else _NEVER
+    sim.members[i].beat = now + model.heartbeat * model.members[i].rate
+    sim.count[2] += 1
+    sim.count[3] = i
+    if model.election_entry:
+        sim.members[i].log = sim.members[i].term
+    _broadcast(model, sim, now, APPEND if model.election_entry else HEARTBEAT, i, sim.members[i].term)
 
 
-@borrowing_kernel
-def _stand(m, w, i, now):
+@no_refcount_kernel
+def _become_candidate(model, sim, i, now):
     """Start an election in a new term."""
-    w.members[i].term += 1
-    w.members[i].voted = i
-    w.members[i].role = CANDIDATE
-    w.members[i].leader = _NOBODY
-    w.members[i].votes = 1 << i
-    w.count[1] += 1
-    _new_patience(m, w, i)
-    _restart_timer(m, w, i, now)
-    if m.members.shape[0] == 1:
-        _lead(m, w, i, now)
+    sim.members[i].term += 1
+    sim.members[i].voted = i
+    sim.members[i].role = CANDIDATE
+    sim.members[i].leader = _NO_MEMBER
+    sim.members[i].votes = 1 << i
+    sim.count[1] += 1
+    _draw_timeout(model, sim, i)
+    _restart_timer(model, sim, i, now)
+    if model.members.shape[0] == 1:
+        _become_leader(model, sim, i, now)
     else:
-        _post_all(m, w, now + m.candidate_disk, VOTE, i, w.members[i].term)
+        _broadcast(model, sim, now + model.candidate_disk, VOTE, i, sim.members[i].term)
 
 
-@borrowing_kernel
-def _time_out(m, w, i, now):
+@no_refcount_kernel
+def _handle_timeout(model, sim, i, now):
     """Handle an expired timer: a leader checks its quorum, and any other member campaigns."""
-    if w.members[i].role == LEADER:
-        enough = 2 * _bits(w.members[i].heard_from) > m.members.shape[0]
-        w.members[i].heard_from = 1 << i
-        w.members[i].timer = now + m.timeout_low * m.members[i].rate
-        if not enough:
-            _follow(m, w, i, w.members[i].term, _NOBODY, now)
-    elif m.pre_vote:
-        w.members[i].role = PRE_CANDIDATE
-        w.members[i].leader = _NOBODY
-        w.members[i].votes = 1 << i
-        _restart_timer(m, w, i, now)
-        _post_all(m, w, now, PRE_VOTE, i, w.members[i].term + 1)
+    if sim.members[i].role == LEADER:
+        has_quorum = 2 * _popcount(sim.members[i].heard_from) > model.members.shape[0]
+        sim.members[i].heard_from = 1 << i
+        sim.members[i].timer = now + model.timeout_low * model.members[i].rate
+        if not has_quorum:
+            _become_follower(model, sim, i, sim.members[i].term, _NO_MEMBER, now)
+    elif model.pre_vote:
+        sim.members[i].role = PRE_CANDIDATE
+        sim.members[i].leader = _NO_MEMBER
+        sim.members[i].votes = 1 << i
+        _restart_timer(model, sim, i, now)
+        _broadcast(model, sim, now, PRE_VOTE, i, sim.members[i].term + 1)
     else:
-        _stand(m, w, i, now)
+        _become_candidate(model, sim, i, now)
 
 
-@borrowing_kernel
-def _asked(m, w, kind, i, source, term, log, now):
+@no_refcount_kernel
+def _handle_vote_request(model, sim, kind, i, source, term, log, now):
     """Handle a vote or pre-vote request at member `i`."""
     # A leader always counts as being in contact with itself.
-    lately = w.members[i].role == LEADER or now - w.members[i].heard_at < m.timeout_low * m.members[i].rate
-    hears_leader = m.check_quorum and w.members[i].leader != _NOBODY and lately
-    if term > w.members[i].term:
+    recent_contact = sim.members[i].role == LEADER or now - sim.members[i].heard_at < model.timeout_low * model.members[i].rate
+    hears_leader = model.check_quorum and sim.members[i].leader != _NO_MEMBER and recent_contact
+    if term > sim.members[i].term:
         if hears_leader:
             return
         if kind == VOTE:
-            _follow(m, w, i, term, _NOBODY, now)
-    elif term < w.members[i].term:
+            _become_follower(model, sim, i, term, _NO_MEMBER, now)
+    elif term < sim.members[i].term:
         if kind == PRE_VOTE:
-            _post(m, w, now, PRE_VOTE_RESP, i, source, w.members[i].term, _REFUSED)
+            _send(model, sim, now, PRE_VOTE_RESP, i, source, sim.members[i].term, _REJECTED)
         return
-    free = w.members[i].voted == _NOBODY and w.members[i].leader == _NOBODY
-    may = w.members[i].voted == source or free or (kind == PRE_VOTE and term > w.members[i].term)
-    granted = may and log >= w.members[i].log
+    undecided = sim.members[i].voted == _NO_MEMBER and sim.members[i].leader == _NO_MEMBER
+    can_vote = sim.members[i].voted == source or undecided or (kind == PRE_VOTE and term > sim.members[i].term)
+    granted = can_vote and log >= sim.members[i].log
     if kind == PRE_VOTE:
-        _post(m, w, now, PRE_VOTE_RESP, i, source, term if granted else w.members[i].term, granted)
+        _send(model, sim, now, PRE_VOTE_RESP, i, source, term if granted else sim.members[i].term, granted)
         return
     if granted:
-        w.members[i].voted = source
-        _restart_timer(m, w, i, now)
-    _post(m, w, now + m.voter_disk, VOTE_RESP, i, source, w.members[i].term, granted)
+        sim.members[i].voted = source
+        _restart_timer(model, sim, i, now)
+    _send(model, sim, now + model.voter_disk, VOTE_RESP, i, source, sim.members[i].term, granted)
 
 
-@borrowing_kernel
-def _answered(m, w, kind, i, source, term, granted, now):
+@no_refcount_kernel
+def _handle_vote_response(model, sim, kind, i, source, term, granted, now):
     """Handle a vote or pre-vote response at member `i`."""
-    if term > w.members[i].term and not (kind == PRE_VOTE_RESP and granted):
-        _follow(m, w, i, term, _NOBODY, now)
+    if term > sim.members[i].term and not (kind == PRE_VOTE_RESP and granted):
+        _become_follower(model, sim, i, term, _NO_MEMBER, now)
         return
-    expected = w.members[i].term + 1 if kind == PRE_VOTE_RESP else w.members[i].term
+    expected = sim.members[i].term + 1 if kind == PRE_VOTE_RESP else sim.members[i].term
     role = PRE_CANDIDATE if kind == PRE_VOTE_RESP else CANDIDATE
-    if w.members[i].role != role or not granted or term != expected:
+    if sim.members[i].role != role or not granted or term != expected:
         return
-    w.members[i].votes |= 1 << source
-    if 2 * _bits(w.members[i].votes) > m.members.shape[0]:
+    sim.members[i].votes |= 1 << source
+    if 2 * _popcount(sim.members[i].votes) > model.members.shape[0]:
         if kind == PRE_VOTE_RESP:
-            _stand(m, w, i, now)
+            _become_candidate(model, sim, i, now)
         else:
-            _lead(m, w, i, now)
+            _become_leader(model, sim, i, now)
 
 
-@borrowing_kernel
-def _beaten(m, w, kind, i, source, term, now):
+@no_refcount_kernel
+def _handle_heartbeat(model, sim, kind, i, source, term, now):
     """Handle a leader's heartbeat or no-op entry at member `i`."""
-    if term < w.members[i].term:
+    if term < sim.members[i].term:
         # With these options a stale leader may not learn the new term from candidates, so respond with it.
-        if m.pre_vote or m.check_quorum:
-            _post(m, w, now, HEARTBEAT_RESP, i, source, w.members[i].term, _REFUSED)
+        if model.pre_vote or model.check_quorum:
+            _send(model, sim, now, HEARTBEAT_RESP, i, source, sim.members[i].term, _REJECTED)
         return
-    if term > w.members[i].term or w.members[i].role != FOLLOWER:
-        _follow(m, w, i, term, source, now)
-    _hear_leader(m, w, i, source, now)
+    if term > sim.members[i].term or sim.members[i].role != FOLLOWER:
+        _become_follower(model, sim, i, term, source, now)
+    _record_leader_contact(model, sim, i, source, now)
     if kind == APPEND:
-        w.members[i].log = term
-    _post(m, w, now, HEARTBEAT_RESP, i, source, term, _GRANTED if w.members[i].log == term else _REFUSED)
+        sim.members[i].log = term
+    _send(model, sim, now, HEARTBEAT_RESP, i, source, term, _GRANTED if sim.members[i].log == term else _REJECTED)
 
 
-@borrowing_kernel
-def _receive(m, w, slot, now):
+@no_refcount_kernel
+def _receive(model, sim, slot, now):
     """Remove the message in `slot` and deliver it."""
-    kind, source, i = w.mail[slot].kind, w.mail[slot].source, w.mail[slot].target
-    term, says = w.mail[slot].term, w.mail[slot].says
-    last = w.count[0] - 1
-    w.mail[slot] = w.mail[last]
-    w.count[0] = last
+    kind, source, i = sim.in_flight[slot].kind, sim.in_flight[slot].source, sim.in_flight[slot].target
+    term, payload = sim.in_flight[slot].term, sim.in_flight[slot].says
+    last = sim.count[0] - 1
+    sim.in_flight[slot] = sim.in_flight[last]
+    sim.count[0] = last
     if kind in (VOTE, PRE_VOTE):
-        _asked(m, w, kind, i, source, term, says, now)
+        _handle_vote_request(model, sim, kind, i, source, term, payload, now)
     elif kind in (VOTE_RESP, PRE_VOTE_RESP):
-        _answered(m, w, kind, i, source, term, says, now)
+        _handle_vote_response(model, sim, kind, i, source, term, payload, now)
     elif kind in (HEARTBEAT, APPEND):
-        _beaten(m, w, kind, i, source, term, now)
-    elif term > w.members[i].term:
-        _follow(m, w, i, term, _NOBODY, now)
-    elif w.members[i].role == LEADER and term == w.members[i].term:
-        w.members[i].heard_from |= 1 << source
-        if m.election_entry and says == _REFUSED:
-            _post(m, w, now, APPEND, i, source, term, w.members[i].log)
+        _handle_heartbeat(model, sim, kind, i, source, term, now)
+    elif term > sim.members[i].term:
+        _become_follower(model, sim, i, term, _NO_MEMBER, now)
+    elif sim.members[i].role == LEADER and term == sim.members[i].term:
+        sim.members[i].heard_from |= 1 << source
+        if model.election_entry and payload == _REJECTED:
+            _send(model, sim, now, APPEND, i, source, term, sim.members[i].log)
 
 
-@borrowing_kernel
-def _served(m, w):
+@no_refcount_kernel
+def _usable_leader(model, sim):
     """Return the leader that has a majority of members in its term, or -1."""
-    for i in range(m.members.shape[0]):
-        if w.members[i].role == LEADER and m.members[i].alive:
+    for i in range(model.members.shape[0]):
+        if sim.members[i].role == LEADER and model.members[i].alive:
             in_term = 0
-            for j in range(m.members.shape[0]):
-                in_term += m.members[j].alive and w.members[j].term == w.members[i].term
-            if 2 * in_term > m.members.shape[0]:
+            for j in range(model.members.shape[0]):
+                in_term += model.members[j].alive and sim.members[j].term == sim.members[i].term
+            if 2 * in_term > model.members.shape[0]:
                 return i
-    return _NOBODY
+    return _NO_MEMBER
 
 
-@borrowing_kernel
-def _is_over(m, w, until):
-    if until == UNTIL_HORIZON or w.count[2] == 0:
+@no_refcount_kernel
+def _is_over(model, sim, until):
+    if until == UNTIL_HORIZON or sim.count[2] == 0:
         return False
     if until == UNTIL_ELECTED:
         return True
-    leader = w.count[3]
-    for i in range(m.members.shape[0]):
-        if m.members[i].alive and (w.members[i].leader != leader or w.members[i].term != w.members[leader].term):
+    leader = sim.count[3]
+    for i in range(model.members.shape[0]):
+        if model.members[i].alive and (sim.members[i].leader != leader or sim.members[i].term != sim.members[leader].term):
             return False
-    return w.members[leader].role == LEADER
+    return sim.members[leader].role == LEADER
 
 
-@borrowing_kernel
-def _begin(m, w, crash, seed, trial):
+@no_refcount_kernel
+def _init_trial(model, sim, crash, seed, trial):
     """Initialize a trial: timers start at time 0, or at the last heartbeat of the leader `crash` if it is >= 0."""
-    w.dice[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95) + np.uint64(trial) * np.uint64(0x2545F4914F6CDD1D)
-    w.count[:] = 0
-    last_beat = -m.heartbeat * uniform(w.dice) if crash >= 0 else 0.0
-    for i in range(m.members.shape[0]):
-        w.members[i].term = 1 if crash >= 0 else 0
-        w.members[i].voted = crash
-        w.members[i].leader = crash
-        w.members[i].role = FOLLOWER
-        w.members[i].votes = 0
-        w.members[i].heard_from = 0
-        w.members[i].beat = _NEVER
-        w.members[i].log = m.members[i].rank
-        _new_patience(m, w, i)
-        start = last_beat
+    sim.rng[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95) + np.uint64(trial) * np.uint64(0x2545F4914F6CDD1D)
+    sim.count[:] = 0
+    last_heartbeat = -model.heartbeat * uniform(sim.rng) if crash >= 0 else 0.0
+    for i in range(model.members.shape[0]):
+        sim.members[i].term = 1 if crash >= 0 else 0
+        sim.members[i].voted = crash
+        sim.members[i].leader = crash
+        sim.members[i].role = FOLLOWER
+        sim.members[i].votes = 0
+        sim.members[i].heard_from = 0
+        sim.members[i].beat = _NEVER
+        sim.members[i].log = model.members[i].rank
+        _draw_timeout(model, sim, i)
+        start = last_heartbeat
         if crash >= 0:
-            low, high = m.links[crash, i].delay_low, m.links[crash, i].delay_high
-            start += low + (high - low) * uniform(w.dice)
-        w.members[i].heard_at = start
-        _restart_timer(m, w, i, start)
-        if not m.members[i].alive:
-            w.members[i].timer = _NEVER
+            low, high = model.links[crash, i].delay_low, model.links[crash, i].delay_high
+            start += low + (high - low) * uniform(sim.rng)
+        sim.members[i].heard_at = start
+        _restart_timer(model, sim, i, start)
+        if not model.members[i].alive:
+            sim.members[i].timer = _NEVER
 
 
-@borrowing_kernel
-def _next(m, w):
+@no_refcount_kernel
+def _next_event(model, sim):
     """Return the next event as (time, kind, index): kind 0 is a timer, 1 a heartbeat and 2 a message slot."""
-    at, what, who = _NEVER, 0, 0
-    for i in range(m.members.shape[0]):
-        if w.members[i].timer < at:
-            at, what, who = w.members[i].timer, 0, i
-        if w.members[i].beat < at:
-            at, what, who = w.members[i].beat, 1, i
-    for slot in range(w.count[0]):
-        if w.mail[slot].at < at:
-            at, what, who = w.mail[slot].at, 2, slot
-    return at, what, who
+    at, event, index = _NEVER, 0, 0
+    for i in range(model.members.shape[0]):
+        if sim.members[i].timer < at:
+            at, event, index = sim.members[i].timer, 0, i
+        if sim.members[i].beat < at:
+            at, event, index = sim.members[i].beat, 1, i
+    for slot in range(sim.count[0]):
+        if sim.in_flight[slot].at < at:
+            at, event, index = sim.in_flight[slot].at, 2, slot
+    return at, event, index
 
 
 @kernel
-def run_elections(m, crash, until, horizon, seed, first_trial, ended, term, served, candidacies, leaders):
+def run_elections(model, crash, until, horizon, seed, first_trial, ended, term, served, candidacies, leaders):
     """Run T trials, and write one value per trial to each output array.
 
     crash       : int         the leader that crashes at time 0 within its heartbeat interval, or -1 for fresh timers
@@ -390,32 +390,32 @@ def run_elections(m, crash, until, horizon, seed, first_trial, ended, term, serv
 
     Return the number of messages dropped on buffer overflow. The results are valid only if it is 0.
     """
-    n = m.members.shape[0]
-    w = _World(np.empty(n, _STATE), np.empty(_MAIL, _LETTER), np.zeros(5, np.int64), np.zeros(1, np.uint64))
+    n = model.members.shape[0]
+    sim = _ElectionState(np.empty(n, _STATE), np.empty(_MAX_IN_FLIGHT, _MESSAGE), np.zeros(5, np.int64), np.zeros(1, np.uint64))
     dropped = 0
     for trial in range(ended.shape[0]):
-        _begin(m, w, crash, seed, first_trial + trial)
-        now, led = 0.0, 0.0
+        _init_trial(model, sim, crash, seed, first_trial + trial)
+        now, available_time = 0.0, 0.0
         over = False
         while not over:
-            at, what, who = _next(m, w)
-            if _served(m, w) >= 0:
-                led += min(at, horizon) - now
+            at, event, index = _next_event(model, sim)
+            if _usable_leader(model, sim) >= 0:
+                available_time += min(at, horizon) - now
             now = at
             if at >= horizon:
                 break
-            if what == 0:
-                _time_out(m, w, who, now)
-            elif what == 1:
-                w.members[who].beat = now + m.heartbeat * m.members[who].rate
-                _post_all(m, w, now, HEARTBEAT, who, w.members[who].term)
+            if event == 0:
+                _handle_timeout(model, sim, index, now)
+            elif event == 1:
+                sim.members[index].beat = now + model.heartbeat * model.members[index].rate
+                _broadcast(model, sim, now, HEARTBEAT, index, sim.members[index].term)
             else:
-                _receive(m, w, who, now)
-            over = _is_over(m, w, until)
+                _receive(model, sim, index, now)
+            over = _is_over(model, sim, until)
         ended[trial] = now if over else _NEVER
-        term[trial] = w.members[w.count[3]].term if w.count[2] else 0
-        served[trial] = led / min(now, horizon) if min(now, horizon) > 0.0 else 0.0
-        candidacies[trial] = w.count[1]
-        leaders[trial] = w.count[2]
-        dropped += w.count[4]
+        term[trial] = sim.members[sim.count[3]].term if sim.count[2] else 0
+        served[trial] = available_time / min(now, horizon) if min(now, horizon) > 0.0 else 0.0
+        candidacies[trial] = sim.count[1]
+        leaders[trial] = sim.count[2]
+        dropped += sim.count[4]
     return dropped

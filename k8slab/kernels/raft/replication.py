@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.raft.rng import uniform
 
 Array = Any
@@ -24,12 +24,12 @@ APPEND, APPEND_RESP, HEARTBEAT, HEARTBEAT_RESP, REQUEST = map(np.int64, range(5)
 PROBE, REPLICATE = map(np.int64, range(2))
 _NONE: Final = np.int64(0)
 # Outbox queues: messages that need no disk write, responses that await the next write, and those in the current one.
-_AT_ONCE, _STORED, _WRITING = map(np.int64, range(3))
+_IMMEDIATE, _AFTER_SYNC, _SYNCING = map(np.int64, range(3))
 _LEADER: Final = np.int64(0)
-_NOBODY: Final = np.int64(-1)
+_NO_ID: Final = np.int64(-1)
 _YES, _NO = np.True_, np.False_
 # Capacity for in-flight messages and for each outbox queue. An overflow invalidates the run.
-_MAIL: Final = 4096
+_MAX_IN_FLIGHT: Final = 4096
 _NEVER: Final = np.inf
 
 # A member. The leader's view of it:
@@ -50,7 +50,7 @@ _MEMBER: Final = np.dtype(
     ]
 )  # fmt: skip
 # A message. For a request, `source` is the client. `index`, `hint` and `rejected` are as in `Message`.
-_LETTER: Final = np.dtype(
+_MESSAGE: Final = np.dtype(
     [
         ("at", "f8"), ("number", "i8"), ("kind", "i8"), ("source", "i8"), ("target", "i8"), ("index", "i8"),
         ("entries", "i8"), ("commit", "i8"), ("rejected", "?"), ("hint", "i8"),
@@ -92,7 +92,7 @@ class ReplicationModel(NamedTuple):
     parallel_write: bool
 
 
-class _World(NamedTuple):
+class _ReplicationState(NamedTuple):
     """The mutable state of a run with N members and C clients.
 
     members   : _MEMBER[N]
@@ -107,343 +107,343 @@ class _World(NamedTuple):
     """
 
     members: Array
-    mail: Array
+    in_flight: Array
     waiting: Array
     windows: Array
     owners: Array
     clients: Array
     count: Array
-    dice: Array
+    rng: Array
 
 
 # -- messages: queueing, sending and transit ----------------------------------------
 
 
-@borrowing_kernel
-def _put_mail(w, at, kind, source, target, index, entries, commit, rejected, hint):
+@no_refcount_kernel
+def _add_in_flight(sim, at, kind, source, target, index, entries, commit, rejected, hint):
     """Add an in-flight message that arrives at time `at`."""
-    slot = w.count[0]
-    if slot == w.mail.shape[0]:
-        w.count[3] += 1
+    slot = sim.count[0]
+    if slot == sim.in_flight.shape[0]:
+        sim.count[3] += 1
         return
-    letter = w.mail[slot]
-    letter.at, letter.number, letter.kind, letter.source, letter.target = at, w.count[1], kind, source, target
-    letter.index, letter.entries, letter.commit = index, entries, commit
-    letter.rejected, letter.hint = rejected, hint
-    w.count[0] = slot + 1
-    w.count[1] += 1
+    message = sim.in_flight[slot]
+    message.at, message.number, message.kind, message.source, message.target = at, sim.count[1], kind, source, target
+    message.index, message.entries, message.commit = index, entries, commit
+    message.rejected, message.hint = rejected, hint
+    sim.count[0] = slot + 1
+    sim.count[1] += 1
 
 
-@borrowing_kernel
-def _write(w, box, kind, source, target, index, entries, commit, rejected, hint):
+@no_refcount_kernel
+def _enqueue(sim, queue, kind, source, target, index, entries, commit, rejected, hint):
     """Add a message to the `_IMMEDIATE` or `_AFTER_SYNC` outbox queue of its sender."""
-    slot = w.members[source].messages if box == _AT_ONCE else w.members[source].replies
-    if slot == w.waiting.shape[2]:
-        w.count[3] += 1
+    slot = sim.members[source].messages if queue == _IMMEDIATE else sim.members[source].replies
+    if slot == sim.waiting.shape[2]:
+        sim.count[3] += 1
         return
-    letter = w.waiting[box, source, slot]
-    letter.kind, letter.source, letter.target, letter.index = kind, source, target, index
-    letter.entries, letter.commit, letter.rejected, letter.hint = entries, commit, rejected, hint
-    if box == _AT_ONCE:
-        w.members[source].messages += 1
+    message = sim.waiting[queue, source, slot]
+    message.kind, message.source, message.target, message.index = kind, source, target, index
+    message.entries, message.commit, message.rejected, message.hint = entries, commit, rejected, hint
+    if queue == _IMMEDIATE:
+        sim.members[source].messages += 1
     else:
-        w.members[source].replies += 1
+        sim.members[source].replies += 1
 
 
-@borrowing_kernel
-def _send(m, w, letter, now):
+@no_refcount_kernel
+def _send(model, sim, message, now):
     """Send a message as soon as the sender's CPU is free. The network may drop it."""
-    source = letter.source
-    cost = m.message_cpu + m.entry_cpu * letter.entries
-    leaves = max(now, w.members[source].busy) + cost
+    source = message.source
+    cost = model.message_cpu + model.entry_cpu * message.entries
+    departure = max(now, sim.members[source].busy) + cost
     if cost > 0.0:
-        w.members[source].busy = leaves
-    if uniform(w.dice) < m.loss:
+        sim.members[source].busy = departure
+    if uniform(sim.rng) < model.loss:
         return
-    at = leaves + m.delay_low + (m.delay_high - m.delay_low) * uniform(w.dice)
-    _put_mail(
-        w, at, letter.kind, source, letter.target, letter.index, letter.entries, letter.commit, letter.rejected,
-        letter.hint,
+    at = departure + model.delay_low + (model.delay_high - model.delay_low) * uniform(sim.rng)
+    _add_in_flight(
+        sim, at, message.kind, source, message.target, message.index, message.entries, message.commit, message.rejected,
+        message.hint,
     )  # fmt: skip
 
 
 # -- leader -----------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _become(w, j, state):
-    w.members[j].state = state
-    w.members[j].paused = False
-    w.members[j].unanswered = 0
-    w.members[j].next = w.members[j].match + 1
-    w.members[j].sent_commit = min(w.members[j].sent_commit, w.members[j].match)
+@no_refcount_kernel
+def _set_progress_state(sim, j, state):
+    sim.members[j].state = state
+    sim.members[j].paused = False
+    sim.members[j].unanswered = 0
+    sim.members[j].next = sim.members[j].match + 1
+    sim.members[j].sent_commit = min(sim.members[j].sent_commit, sim.members[j].match)
 
 
-@borrowing_kernel
-def _lacks(m, w, j):
+@no_refcount_kernel
+def _sendable_entries(model, sim, j):
     """Return the number of entries that can be sent to follower `j` now."""
-    if w.members[j].state == REPLICATE and w.members[j].unanswered >= m.max_inflight:
+    if sim.members[j].state == REPLICATE and sim.members[j].unanswered >= model.max_inflight:
         return _NONE
-    return w.members[_LEADER].last + 1 - w.members[j].next
+    return sim.members[_LEADER].last + 1 - sim.members[j].next
 
 
-@borrowing_kernel
-def _send_append(m, w, j):
+@no_refcount_kernel
+def _send_append(model, sim, j):
     """Send follower `j` its missing entries, or at least the commit index, unless it is paused."""
-    if w.members[j].paused:
+    if sim.members[j].paused:
         return
-    entries = _lacks(m, w, j)
-    commit = w.members[_LEADER].commit
-    _write(w, _AT_ONCE, APPEND, _LEADER, j, w.members[j].next - 1, entries, commit, _NO, _NONE)
-    if w.members[j].state == PROBE:
-        w.members[j].paused = entries > 0
+    entries = _sendable_entries(model, sim, j)
+    commit = sim.members[_LEADER].commit
+    _enqueue(sim, _IMMEDIATE, APPEND, _LEADER, j, sim.members[j].next - 1, entries, commit, _NO, _NONE)
+    if sim.members[j].state == PROBE:
+        sim.members[j].paused = entries > 0
     else:
         if entries > 0:
-            w.members[j].next += entries
-            end = (w.members[j].first + w.members[j].unanswered) % m.max_inflight
-            w.windows[j, end] = w.members[j].next - 1
-            w.members[j].unanswered += 1
-        w.members[j].paused = w.members[j].unanswered >= m.max_inflight
-    w.members[j].sent_commit = commit
+            sim.members[j].next += entries
+            end = (sim.members[j].first + sim.members[j].unanswered) % model.max_inflight
+            sim.windows[j, end] = sim.members[j].next - 1
+            sim.members[j].unanswered += 1
+        sim.members[j].paused = sim.members[j].unanswered >= model.max_inflight
+    sim.members[j].sent_commit = commit
 
 
-@borrowing_kernel
-def _maybe_commit(m, w):
+@no_refcount_kernel
+def _maybe_commit(model, sim):
     """Commit the highest index stored on a majority, and return whether the commit index advanced."""
-    best = w.members[_LEADER].commit
-    for i in range(m.members):
-        index = w.members[i].match
-        have = 0
-        for j in range(m.members):
-            have += w.members[j].match >= index
-        if index > best and 2 * have > m.members:
+    best = sim.members[_LEADER].commit
+    for i in range(model.members):
+        index = sim.members[i].match
+        replicas = 0
+        for j in range(model.members):
+            replicas += sim.members[j].match >= index
+        if index > best and 2 * replicas > model.members:
             best = index
-    moved = best > w.members[_LEADER].commit
-    w.members[_LEADER].commit = best
-    return moved
+    advanced = best > sim.members[_LEADER].commit
+    sim.members[_LEADER].commit = best
+    return advanced
 
 
-@borrowing_kernel
-def _note_match(m, w, j, index):
+@no_refcount_kernel
+def _handle_match(model, sim, j, index):
     """Handle an acknowledgment of `index` from member `j`, which may be the leader itself."""
-    met = w.members[j].match == index and w.members[j].state == PROBE
-    if index > w.members[j].match:
-        w.members[j].match = index
-        w.members[j].next = max(w.members[j].next, index + 1)
-        w.members[j].paused = False
-    elif not met:
+    probe_confirmed = sim.members[j].match == index and sim.members[j].state == PROBE
+    if index > sim.members[j].match:
+        sim.members[j].match = index
+        sim.members[j].next = max(sim.members[j].next, index + 1)
+        sim.members[j].paused = False
+    elif not probe_confirmed:
         return
-    if w.members[j].state == PROBE:
-        sent_commit = w.members[j].sent_commit
-        _become(w, j, REPLICATE)
-        w.members[j].sent_commit = sent_commit
+    if sim.members[j].state == PROBE:
+        sent_commit = sim.members[j].sent_commit
+        _set_progress_state(sim, j, REPLICATE)
+        sim.members[j].sent_commit = sent_commit
     else:
-        while w.members[j].unanswered > 0 and w.windows[j, w.members[j].first] <= index:
-            w.members[j].first = (w.members[j].first + 1) % m.max_inflight
-            w.members[j].unanswered -= 1
-    sent_commit, sent_to = w.members[j].sent_commit, w.members[j].next - 1
-    if _maybe_commit(m, w):
-        for other in range(1, m.members):
-            _send_append(m, w, other)
-    elif j != _LEADER and w.members[_LEADER].commit > sent_commit and sent_commit < sent_to:
-        _send_append(m, w, j)
+        while sim.members[j].unanswered > 0 and sim.windows[j, sim.members[j].first] <= index:
+            sim.members[j].first = (sim.members[j].first + 1) % model.max_inflight
+            sim.members[j].unanswered -= 1
+    sent_commit, sent_to = sim.members[j].sent_commit, sim.members[j].next - 1
+    if _maybe_commit(model, sim):
+        for other in range(1, model.members):
+            _send_append(model, sim, other)
+    elif j != _LEADER and sim.members[_LEADER].commit > sent_commit and sent_commit < sent_to:
+        _send_append(model, sim, j)
     if j != _LEADER:
-        while not w.members[j].paused and _lacks(m, w, j) > 0:
-            _send_append(m, w, j)
+        while not sim.members[j].paused and _sendable_entries(model, sim, j) > 0:
+            _send_append(model, sim, j)
 
 
-@borrowing_kernel
-def _note_rejection(m, w, j, index, hint):
+@no_refcount_kernel
+def _handle_rejection(model, sim, j, index, hint):
     """Handle a rejected append: move the next index of follower `j` back, and retry."""
-    if w.members[j].state == REPLICATE:
-        if index <= w.members[j].match:
+    if sim.members[j].state == REPLICATE:
+        if index <= sim.members[j].match:
             return
-        _become(w, j, PROBE)
+        _set_progress_state(sim, j, PROBE)
     else:
-        if w.members[j].next - 1 != index:
+        if sim.members[j].next - 1 != index:
             return
-        w.members[j].next = max(min(index, hint + 1), w.members[j].match + 1)
-        w.members[j].paused = False
-        w.members[j].sent_commit = min(w.members[j].sent_commit, w.members[j].next - 1)
-    _send_append(m, w, j)
+        sim.members[j].next = max(min(index, hint + 1), sim.members[j].match + 1)
+        sim.members[j].paused = False
+        sim.members[j].sent_commit = min(sim.members[j].sent_commit, sim.members[j].next - 1)
+    _send_append(model, sim, j)
 
 
-@borrowing_kernel
-def _beat(m, w):
+@no_refcount_kernel
+def _broadcast_heartbeat(model, sim):
     """Queue a heartbeat for each follower, with the commit index capped at its match index."""
-    for j in range(1, m.members):
-        commit = min(w.members[j].match, w.members[_LEADER].commit)
-        _write(w, _AT_ONCE, HEARTBEAT, _LEADER, j, _NONE, _NONE, commit, _NO, _NONE)
-        w.members[j].sent_commit = commit
+    for j in range(1, model.members):
+        commit = min(sim.members[j].match, sim.members[_LEADER].commit)
+        _enqueue(sim, _IMMEDIATE, HEARTBEAT, _LEADER, j, _NONE, _NONE, commit, _NO, _NONE)
+        sim.members[j].sent_commit = commit
 
 
-@borrowing_kernel
-def _propose(m, w, client):
+@no_refcount_kernel
+def _propose(model, sim, client):
     """Append a client's entry and replicate it."""
-    w.members[_LEADER].last += 1
-    w.owners[w.members[_LEADER].last % w.owners.shape[0]] = client
-    for j in range(1, m.members):
-        _send_append(m, w, j)
+    sim.members[_LEADER].last += 1
+    sim.owners[sim.members[_LEADER].last % sim.owners.shape[0]] = client
+    for j in range(1, model.members):
+        _send_append(model, sim, j)
 
 
 # -- follower ---------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _accept(w, i, index, entries, commit):
+@no_refcount_kernel
+def _handle_append(sim, i, index, entries, commit):
     """Append entries after `index` unless that leaves a gap, and queue the response for after the sync."""
-    if index < w.members[i].commit:
-        _write(w, _STORED, APPEND_RESP, i, _LEADER, w.members[i].commit, _NONE, _NONE, _NO, _NONE)
-    elif index <= w.members[i].last:
+    if index < sim.members[i].commit:
+        _enqueue(sim, _AFTER_SYNC, APPEND_RESP, i, _LEADER, sim.members[i].commit, _NONE, _NONE, _NO, _NONE)
+    elif index <= sim.members[i].last:
         end = index + entries
-        w.members[i].last = max(w.members[i].last, end)
-        w.members[i].commit = max(w.members[i].commit, min(commit, end))
-        _write(w, _STORED, APPEND_RESP, i, _LEADER, end, _NONE, _NONE, _NO, _NONE)
+        sim.members[i].last = max(sim.members[i].last, end)
+        sim.members[i].commit = max(sim.members[i].commit, min(commit, end))
+        _enqueue(sim, _AFTER_SYNC, APPEND_RESP, i, _LEADER, end, _NONE, _NONE, _NO, _NONE)
     else:
-        _write(w, _STORED, APPEND_RESP, i, _LEADER, index, _NONE, _NONE, _YES, w.members[i].last)
+        _enqueue(sim, _AFTER_SYNC, APPEND_RESP, i, _LEADER, index, _NONE, _NONE, _YES, sim.members[i].last)
 
 
 # -- Ready processing: persist, respond, apply ---------------------------------------
 
 
-@borrowing_kernel
-def _work(m, w, i, now, latency, answered_at):
+@no_refcount_kernel
+def _process_ready(model, sim, i, now, latency, answered_at):
     """Process the pending work of member `i` until none is left or a disk write is in progress."""
-    while w.members[i].written_at == _NEVER and (
-        w.members[i].messages > 0
-        or w.members[i].replies > 0
-        or w.members[i].last > w.members[i].stored
-        or w.members[i].commit > w.members[i].kept_commit
+    while sim.members[i].written_at == _NEVER and (
+        sim.members[i].messages > 0
+        or sim.members[i].replies > 0
+        or sim.members[i].last > sim.members[i].stored
+        or sim.members[i].commit > sim.members[i].kept_commit
     ):
-        if m.parallel_write or i != _LEADER:
-            _send_messages(m, w, i, now)
-        w.members[i].handed_last = w.members[i].last
-        w.members[i].handed_commit = w.members[i].commit
-        w.members[i].kept_commit = w.members[i].commit
-        for k in range(w.members[i].replies):
-            w.waiting[_WRITING, i, k] = w.waiting[_STORED, i, k]
-        w.members[i].in_write = w.members[i].replies
-        w.members[i].replies = 0
+        if model.parallel_write or i != _LEADER:
+            _send_messages(model, sim, i, now)
+        sim.members[i].handed_last = sim.members[i].last
+        sim.members[i].handed_commit = sim.members[i].commit
+        sim.members[i].kept_commit = sim.members[i].commit
+        for k in range(sim.members[i].replies):
+            sim.waiting[_SYNCING, i, k] = sim.waiting[_AFTER_SYNC, i, k]
+        sim.members[i].in_write = sim.members[i].replies
+        sim.members[i].replies = 0
         wait = 0.0
-        if w.members[i].last > w.members[i].stored and m.disk_high > 0.0:
-            wait = m.disk_low + (m.disk_high - m.disk_low) * uniform(w.dice)
+        if sim.members[i].last > sim.members[i].stored and model.disk_high > 0.0:
+            wait = model.disk_low + (model.disk_high - model.disk_low) * uniform(sim.rng)
         if wait > 0.0:
-            w.members[i].written_at = now + wait
+            sim.members[i].written_at = now + wait
         else:
-            _finish(m, w, i, now, latency, answered_at)
+            _complete_write(model, sim, i, now, latency, answered_at)
 
 
-@borrowing_kernel
-def _send_messages(m, w, i, now):
-    for k in range(w.members[i].messages):
-        _send(m, w, w.waiting[_AT_ONCE, i, k], now)
-    w.members[i].messages = 0
+@no_refcount_kernel
+def _send_messages(model, sim, i, now):
+    for k in range(sim.members[i].messages):
+        _send(model, sim, sim.waiting[_IMMEDIATE, i, k], now)
+    sim.members[i].messages = 0
 
 
-@borrowing_kernel
-def _finish(m, w, i, now, latency, answered_at):
+@no_refcount_kernel
+def _complete_write(model, sim, i, now, latency, answered_at):
     """Complete a disk write: send the responses, apply entries and count the leader's own copy."""
-    before = w.members[i].stored
-    w.members[i].stored = w.members[i].handed_last
-    w.members[i].written_at = _NEVER
-    if not m.parallel_write and i == _LEADER:
-        _send_messages(m, w, i, now)
-    for k in range(w.members[i].in_write):
-        _send(m, w, w.waiting[_WRITING, i, k], now)
-    w.members[i].in_write = 0
+    before = sim.members[i].stored
+    sim.members[i].stored = sim.members[i].handed_last
+    sim.members[i].written_at = _NEVER
+    if not model.parallel_write and i == _LEADER:
+        _send_messages(model, sim, i, now)
+    for k in range(sim.members[i].in_write):
+        _send(model, sim, sim.waiting[_SYNCING, i, k], now)
+    sim.members[i].in_write = 0
     if i == _LEADER:
-        for index in range(w.members[i].applied + 1, w.members[i].handed_commit + 1):
-            _answer(m, w, index, now, latency, answered_at)
-    w.members[i].applied = w.members[i].handed_commit
+        for index in range(sim.members[i].applied + 1, sim.members[i].handed_commit + 1):
+            _respond(model, sim, index, now, latency, answered_at)
+    sim.members[i].applied = sim.members[i].handed_commit
     if i == _LEADER:
-        for index in range(before + 1, w.members[i].stored + 1):
-            _note_match(m, w, _LEADER, index)
+        for index in range(before + 1, sim.members[i].stored + 1):
+            _handle_match(model, sim, _LEADER, index)
 
 
-@borrowing_kernel
-def _answer(m, w, index, now, latency, answered_at):
+@no_refcount_kernel
+def _respond(model, sim, index, now, latency, answered_at):
     """Respond to the client of an applied entry, and schedule that client's next request."""
-    client = w.owners[index % w.owners.shape[0]]
+    client = sim.owners[index % sim.owners.shape[0]]
     if client < 0:
         return
-    at = max(now, w.members[_LEADER].busy) + m.client_delay
-    if w.count[2] < latency.shape[0]:
-        latency[w.count[2]] = at - w.clients[client].asked_at
-        answered_at[w.count[2]] = at
-    w.count[2] += 1
-    w.clients[client].asked_at = at
-    _put_mail(w, at + m.client_delay, REQUEST, client, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
+    at = max(now, sim.members[_LEADER].busy) + model.client_delay
+    if sim.count[2] < latency.shape[0]:
+        latency[sim.count[2]] = at - sim.clients[client].asked_at
+        answered_at[sim.count[2]] = at
+    sim.count[2] += 1
+    sim.clients[client].asked_at = at
+    _add_in_flight(sim, at + model.client_delay, REQUEST, client, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
 
 
 # -- event loop ---------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _receive(m, w, slot, now):
+@no_refcount_kernel
+def _receive(model, sim, slot, now):
     """Remove the message in `slot`, deliver it and return its recipient."""
-    letter = w.mail[slot]
-    kind, source, i, index, entries = letter.kind, letter.source, letter.target, letter.index, letter.entries
-    commit, rejected, hint = letter.commit, letter.rejected, letter.hint
-    last = w.count[0] - 1
-    w.mail[slot] = w.mail[last]
-    w.count[0] = last
+    message = sim.in_flight[slot]
+    kind, source, i, index, entries = message.kind, message.source, message.target, message.index, message.entries
+    commit, rejected, hint = message.commit, message.rejected, message.hint
+    last = sim.count[0] - 1
+    sim.in_flight[slot] = sim.in_flight[last]
+    sim.count[0] = last
     if kind == APPEND:
-        _accept(w, i, index, entries, commit)
+        _handle_append(sim, i, index, entries, commit)
     elif kind == APPEND_RESP:
         if rejected:
-            _note_rejection(m, w, source, index, hint)
+            _handle_rejection(model, sim, source, index, hint)
         else:
-            _note_match(m, w, source, index)
+            _handle_match(model, sim, source, index)
     elif kind == HEARTBEAT:
-        w.members[i].commit = max(w.members[i].commit, commit)
-        _write(w, _AT_ONCE, HEARTBEAT_RESP, i, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
+        sim.members[i].commit = max(sim.members[i].commit, commit)
+        _enqueue(sim, _IMMEDIATE, HEARTBEAT_RESP, i, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
     elif kind == HEARTBEAT_RESP:
-        w.members[source].paused = False
-        if w.members[source].match < w.members[_LEADER].last or w.members[source].state == PROBE:
-            _send_append(m, w, source)
+        sim.members[source].paused = False
+        if sim.members[source].match < sim.members[_LEADER].last or sim.members[source].state == PROBE:
+            _send_append(model, sim, source)
     else:
-        if m.request_cpu > 0.0:
-            w.members[_LEADER].busy = max(now, w.members[_LEADER].busy) + m.request_cpu
-        _propose(m, w, source)
+        if model.request_cpu > 0.0:
+            sim.members[_LEADER].busy = max(now, sim.members[_LEADER].busy) + model.request_cpu
+        _propose(model, sim, source)
     return i
 
 
-@borrowing_kernel
-def _next_letter(w):
+@no_refcount_kernel
+def _next_message(sim):
     """Return (time, slot) of the next message to deliver, or (inf, -1). Ties go to the earlier send.
 
     Delivery waits while the recipient's CPU is busy.
     """
     at, number, found = _NEVER, 0, -1
-    for slot in range(w.count[0]):
-        when = max(w.mail[slot].at, w.members[w.mail[slot].target].busy)
-        if when < at or (when == at and w.mail[slot].number < number):
-            at, number, found = when, w.mail[slot].number, slot
+    for slot in range(sim.count[0]):
+        when = max(sim.in_flight[slot].at, sim.members[sim.in_flight[slot].target].busy)
+        if when < at or (when == at and sim.in_flight[slot].number < number):
+            at, number, found = when, sim.in_flight[slot].number, slot
     return at, found
 
 
-@borrowing_kernel
-def _begin(m, w, seed):
+@no_refcount_kernel
+def _init_run(model, sim, seed):
     """Initialize a newly elected leader that replicates its no-op entry, and each client's first request."""
-    w.dice[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95)
-    w.count[:] = 0
-    w.owners[:] = -1
-    for i in range(m.members):
-        member = w.members[i]
+    sim.rng[0] = np.uint64(seed) * np.uint64(0xD1342543DE82EF95)
+    sim.count[:] = 0
+    sim.owners[:] = -1
+    for i in range(model.members):
+        member = sim.members[i]
         member.match, member.next, member.state, member.paused = 0, 1, PROBE, False
         member.sent_commit, member.first, member.unanswered = 0, 0, 0
         member.last, member.commit, member.kept_commit, member.handed_last, member.handed_commit = 0, 0, 0, 0, 0
         member.stored, member.applied, member.written_at, member.busy = 0, 0, _NEVER, 0.0
         member.messages, member.replies, member.in_write = 0, 0, 0
-    w.members[_LEADER].state = REPLICATE
-    _propose(m, w, _NOBODY)
-    for client in range(m.clients):
-        w.clients[client].asked_at = 0.0
-        _put_mail(w, m.client_delay, REQUEST, client, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
+    sim.members[_LEADER].state = REPLICATE
+    _propose(model, sim, _NO_ID)
+    for client in range(model.clients):
+        sim.clients[client].asked_at = 0.0
+        _add_in_flight(sim, model.client_delay, REQUEST, client, _LEADER, _NONE, _NONE, _NONE, _NO, _NONE)
 
 
 @kernel
-def run_replication(m, seed, horizon, latency, answered_at):
+def run_replication(model, seed, horizon, latency, answered_at):
     """Run until T writes complete or the horizon is reached.
 
     seed        : uint64
@@ -454,31 +454,31 @@ def run_replication(m, seed, horizon, latency, answered_at):
     Return (writes completed, messages sent, messages dropped on overflow). The results are valid only if no message
     overflowed.
     """
-    w = _World(
-        np.empty(m.members, _MEMBER), np.empty(_MAIL, _LETTER), np.empty((3, m.members, _MAIL), _LETTER),
-        np.empty((m.members, m.max_inflight), np.int64), np.empty(m.clients + 2, np.int64),
-        np.empty(m.clients, _CLIENT), np.empty(4, np.int64), np.empty(1, np.uint64),
+    sim = _ReplicationState(
+        np.empty(model.members, _MEMBER), np.empty(_MAX_IN_FLIGHT, _MESSAGE), np.empty((3, model.members, _MAX_IN_FLIGHT), _MESSAGE),
+        np.empty((model.members, model.max_inflight), np.int64), np.empty(model.clients + 2, np.int64),
+        np.empty(model.clients, _CLIENT), np.empty(4, np.int64), np.empty(1, np.uint64),
     )  # fmt: skip
-    _begin(m, w, seed)
-    _work(m, w, _LEADER, 0.0, latency, answered_at)
-    beat = m.heartbeat
-    while w.count[2] < latency.shape[0]:
-        now, slot = _next_letter(w)
-        who, what = _NOBODY, 0
-        if beat < now:
-            now, what = beat, 1
-        for i in range(m.members):
-            if w.members[i].written_at < now:
-                now, what, who = w.members[i].written_at, 2, i
+    _init_run(model, sim, seed)
+    _process_ready(model, sim, _LEADER, 0.0, latency, answered_at)
+    next_heartbeat = model.heartbeat
+    while sim.count[2] < latency.shape[0]:
+        now, slot = _next_message(sim)
+        member, event = _NO_ID, 0
+        if next_heartbeat < now:
+            now, event = next_heartbeat, 1
+        for i in range(model.members):
+            if sim.members[i].written_at < now:
+                now, event, member = sim.members[i].written_at, 2, i
         if now > horizon:
             break
-        if what == 0:
-            who = _receive(m, w, slot, now)
-        elif what == 1:
-            who = _LEADER
-            beat = now + m.heartbeat
-            _beat(m, w)
+        if event == 0:
+            member = _receive(model, sim, slot, now)
+        elif event == 1:
+            member = _LEADER
+            next_heartbeat = now + model.heartbeat
+            _broadcast_heartbeat(model, sim)
         else:
-            _finish(m, w, who, now, latency, answered_at)
-        _work(m, w, who, now, latency, answered_at)
-    return min(w.count[2], latency.shape[0]), w.count[1], w.count[3]
+            _complete_write(model, sim, member, now, latency, answered_at)
+        _process_ready(model, sim, member, now, latency, answered_at)
+    return min(sim.count[2], latency.shape[0]), sim.count[1], sim.count[3]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.choice import mix
 
 
-@borrowing_kernel
-def uniform(dice):
+@no_refcount_kernel
+def uniform(rng):
     """Advance `rng` (uint64[1]) and return a value in [0, 1). SplitMix64 (Steele, Lea, Flood, OOPSLA 2014)."""
-    dice[0] += np.uint64(0x9E3779B97F4A7C15)
-    return float(mix(dice[0]) >> np.uint64(11)) * 2.0**-53
+    rng[0] += np.uint64(0x9E3779B97F4A7C15)
+    return float(mix(rng[0]) >> np.uint64(11)) * 2.0**-53

@@ -16,31 +16,31 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
-from k8slab.kernels.node_autoscaling.cluster_snapshot import has_room
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
+from k8slab.kernels.node_autoscaling.cluster_snapshot import request_fits
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
     ENDED,
     JOINED,
-    Arrears,
-    Batches,
-    Course,
-    Ends,
-    Joins,
-    Pods,
-    Rounds,
-    Rules,
-    Told,
-    Upcoming,
+    BatchingWindow,
+    Completions,
+    DeferredScans,
+    EventBuffer,
+    FastForwardInput,
+    IntervalPods,
+    NodeJoins,
+    RetryRules,
+    ScanSchedule,
+    UpcomingNodes,
 )
-from k8slab.kernels.runtime.timers import pop, rise
+from k8slab.kernels.runtime.timers import pop, sift_up
 from k8slab.kernels.scheduling.score_index import (
-    Board,
+    ScoreIndex,
     best_node,
     charge,
     draw_for,
-    points_of,
+    encoded_score,
     rescore_one,
     scratch_for,
 )
@@ -50,13 +50,13 @@ MAX = np.int64(2**63 - 1)
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
 # underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
 # recorded, and the earliest time at which a requested node can join.
-TOLD, PAST_ENDS, CAME, TIMERS, FREED, BATCH, WAITS, SEQUENCE, TRIES, REFUSED, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
-IDLE, LOOK_NS, ASKED, NOTED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
+EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
+UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
-FEW = 256
+MAX_PENDING = 256
 
 
-class Desk(NamedTuple):
+class LoopBuffers(NamedTuple):
     """The scratch buffers of the loop. "Pod index" means an index into the input's `pods`.
 
     counts    : int64[COUNTERS]
@@ -72,171 +72,171 @@ class Desk(NamedTuple):
 
     counts: np.ndarray
     timers: np.ndarray
-    where: np.ndarray
+    bound_to: np.ndarray
     window: np.ndarray
     batch: np.ndarray
-    refused: np.ndarray
+    failed: np.ndarray
     freed: np.ndarray
     node: np.ndarray
-    kind: np.ndarray
+    pod_class: np.ndarray
     free: np.ndarray
 
 
 # -- Scheduling queue ----------------------------------------------------------------
 
 
-@borrowing_kernel
-def _late_ns(since_ns, rules):
+@no_refcount_kernel
+def _flush_ns(since_ns, rules):
     """Return the time at which a pod pending since `since_ns` is retried regardless of events."""
-    return ((since_ns + rules.late_ns) // rules.every_ns + 1) * rules.every_ns
+    return ((since_ns + rules.flush_after_ns) // rules.flush_period_ns + 1) * rules.flush_period_ns
 
 
-@borrowing_kernel
-def _first_late_ns(course):
+@no_refcount_kernel
+def _first_flush_ns(interval):
     first = MAX
-    for i in range(course.line.shape[0]):
-        first = min(first, course.pods.since_ns[course.line[i]])
-    return MAX if first == MAX else _late_ns(first, course.rules)
+    for i in range(interval.queue.shape[0]):
+        first = min(first, interval.pods.since_ns[interval.queue[i]])
+    return MAX if first == MAX else _flush_ns(first, interval.rules)
 
 
-@borrowing_kernel
-def _window(place, now_ns, pods, rules):
+@no_refcount_kernel
+def _backoff_window(pod_index, now_ns, pods, rules):
     """Return the window in which a pod's backoff ends, or -1 if it has expired."""
-    span_ns = rules.spans_ns[min(pods.refusals[place], rules.spans_ns.shape[0] - 1)]
-    window = (pods.since_ns[place] + span_ns) // rules.window_ns
+    backoff_ns = rules.backoff_ns[min(pods.failures[pod_index], rules.backoff_ns.shape[0] - 1)]
+    window = (pods.since_ns[pod_index] + backoff_ns) // rules.window_ns
     return np.int64(-1) if window < now_ns // rules.window_ns or not rules.backs_off else window
 
 
-@borrowing_kernel
-def _in_turn(batch, count, window, pods):
+@no_refcount_kernel
+def _sort_batch(batch, count, window, pods):
     """Sort by backoff window, then priority, then sequence number. Insertion sort suits the nearly sorted input."""
     for i in range(1, count):
-        place, at = batch[i], i
-        while at > 0:
-            other = batch[at - 1]
-            if window[other] != window[place]:
-                before = window[other] < window[place]
-            elif pods.priority[other] != pods.priority[place]:
-                before = pods.priority[other] > pods.priority[place]
+        pod_index, position = batch[i], i
+        while position > 0:
+            other = batch[position - 1]
+            if window[other] != window[pod_index]:
+                before = window[other] < window[pod_index]
+            elif pods.priority[other] != pods.priority[pod_index]:
+                before = pods.priority[other] > pods.priority[pod_index]
             else:
-                before = pods.sequence[other] < pods.sequence[place]
+                before = pods.sequence[other] < pods.sequence[pod_index]
             if before:
                 break
-            batch[at] = other
-            at -= 1
-        batch[at] = place
+            batch[position] = other
+            position -= 1
+        batch[position] = pod_index
 
 
-@borrowing_kernel
-def _may_fit(kind, freed, free, board):
+@no_refcount_kernel
+def _may_fit(pod_class, freed, freed_count, index):
     """Return whether a class fits a freed node. A pending pod cannot fit any other node."""
     fits = False
-    for i in range(free):
-        fits = fits or points_of(board, freed[i], kind) > 0
+    for i in range(freed_count):
+        fits = fits or encoded_score(index, freed[i], pod_class) > 0
     return fits
 
 
 # -- Autoscaler scans ----------------------------------------------------------------
 
 
-@borrowing_kernel
-def _is_idle(board, node, row, rounds):
+@no_refcount_kernel
+def _is_underutilized(index, node, row, scans):
     """Return 1 if a node is at or below the autoscaler's utilization threshold, else 0."""
-    if row >= rounds.most.shape[0] or rounds.most[row] < 0.0:
+    if row >= scans.threshold.shape[0] or scans.threshold[row] < 0.0:
         return 0
-    idle = 1
-    for i in range(rounds.shared.shape[0]):
-        r = rounds.shared[i]
-        has = board.allocatable[node, r]
-        if has > 0.0 and board.requested[node, r] / has > rounds.most[row]:
-            idle = 0
-    return idle
+    underutilized = 1
+    for i in range(scans.resources.shape[0]):
+        r = scans.resources[i]
+        allocatable = index.allocatable[node, r]
+        if allocatable > 0.0 and index.requested[node, r] / allocatable > scans.threshold[row]:
+            underutilized = 0
+    return underutilized
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _fill_upcoming(group, upcoming, rows, batch, count, free):
     """Pack the first `count` pods of `batch` onto an empty node. Move the rest to the front; return their number."""
     for r in range(free.shape[0]):
-        free[r] = upcoming.room[group, r]
-    left = 0
+        free[r] = upcoming.capacity[group, r]
+    remaining = 0
     for i in range(count):
-        kind = upcoming.kind[rows[batch[i]]]
-        if upcoming.allowed[kind, group] and has_room(upcoming.request[kind], free):
+        pod_class = upcoming.pod_class[rows[batch[i]]]
+        if upcoming.allowed[pod_class, group] and request_fits(upcoming.request[pod_class], free):
             for r in range(free.shape[0]):
-                free[r] -= upcoming.request[kind, r]
+                free[r] -= upcoming.request[pod_class, r]
         else:
-            batch[left] = batch[i]
-            left += 1
-    return left
+            batch[remaining] = batch[i]
+            remaining += 1
+    return remaining
 
 
-@borrowing_kernel
-def _some_need_nodes(course, desk, line):
+@no_refcount_kernel
+def _may_need_scale_up(interval, buffers, queue):
     """Return whether some pending pod might not fit the upcoming nodes.
 
     Filling node by node gives the same result as first fit pod by pod.
     """
-    upcoming, left = course.rounds.upcoming, desk.counts[WAITS]
-    if left == 0 or left > FEW:
-        return left > 0
-    for i in range(left):
-        desk.batch[i], desk.window[line[i]] = line[i], -1
-    _in_turn(desk.batch, left, desk.window, course.pods)
+    upcoming, remaining = interval.scans.upcoming, buffers.counts[PENDING]
+    if remaining == 0 or remaining > MAX_PENDING:
+        return remaining > 0
+    for i in range(remaining):
+        buffers.batch[i], buffers.window[queue[i]] = queue[i], -1
+    _sort_batch(buffers.batch, remaining, buffers.window, interval.pods)
     for group in range(upcoming.nodes.shape[0]):
         nodes = upcoming.nodes[group]
-        for k in range(desk.counts[NODES]):
-            nodes -= course.joins.group[k] == group
-        for _ in range(min(nodes, left)):
-            left = _fill_upcoming(group, upcoming, course.pods.row, desk.batch, left, desk.free)
-    return left > 0
+        for k in range(buffers.counts[NODES]):
+            nodes -= interval.joins.group[k] == group
+        for _ in range(min(nodes, remaining)):
+            remaining = _fill_upcoming(group, upcoming, interval.pods.row, buffers.batch, remaining, buffers.free)
+    return remaining > 0
 
 
-@borrowing_kernel
-def _put_off(arrears, rows, line, count):
+@no_refcount_kernel
+def _defer_scan(deferred, rows, queue, count):
     """Record the pending pods for the next scan. Return False if the scan cannot be deferred."""
-    count[ASKED] += count[WAITS] + arrears.others
-    if count[ASKED] > arrears.boot_ns.shape[0]:
+    count[NODES_REQUESTED] += count[PENDING] + deferred.other_pods
+    if count[NODES_REQUESTED] > deferred.boot_ns.shape[0]:
         return False
-    count[JOIN_NS] = min(count[JOIN_NS], count[LOOK_NS] + arrears.boot_ns[count[ASKED] - 1])
-    for i in range(count[WAITS]):
-        arrears.waited[0, count[NOTED]], arrears.waited[1, count[NOTED]] = count[LOOK_NS], rows[line[i]]
-        count[NOTED] += 1
+    count[JOIN_NS] = min(count[JOIN_NS], count[SCAN_NS] + deferred.boot_ns[count[NODES_REQUESTED] - 1])
+    for i in range(count[PENDING]):
+        deferred.pending[0, count[RECORDED]], deferred.pending[1, count[RECORDED]] = count[SCAN_NS], rows[queue[i]]
+        count[RECORDED] += 1
     return True
 
 
-@borrowing_kernel
-def _looked_until(limit_ns, course, desk, line):
+@no_refcount_kernel
+def _advance_scans(limit_ns, interval, buffers, queue):
     """Skip or defer the scans up to `limit_ns`, and return the time at which the interval must end, or MAX.
 
     That is the first scan that must run, or the earliest time at which a node from a deferred scan can join.
     """
-    rounds, count = course.rounds, desk.counts
-    while rounds.every_ns > 0 and count[LOOK_NS] <= min(limit_ns, count[JOIN_NS]):
+    scans, count = interval.scans, buffers.counts
+    while scans.period_ns > 0 and count[SCAN_NS] <= min(limit_ns, count[JOIN_NS]):
         # A scan that coincides with another event needs the normal event loop.
-        if count[IDLE] > 0 or count[LOOK_NS] == limit_ns:
-            return count[LOOK_NS]
+        if count[UNDERUTILIZED] > 0 or count[SCAN_NS] == limit_ns:
+            return count[SCAN_NS]
         # After a deferred scan, the set of upcoming nodes is unknown.
-        may_ask = count[ASKED] > 0 or rounds.arrears.others > 0 or _some_need_nodes(course, desk, line)
-        if may_ask and not _put_off(rounds.arrears, course.pods.row, line, count):
-            return count[LOOK_NS]
-        count[LOOK_NS] += rounds.every_ns
+        may_scale_up = count[NODES_REQUESTED] > 0 or scans.deferred.other_pods > 0 or _may_need_scale_up(interval, buffers, queue)
+        if may_scale_up and not _defer_scan(scans.deferred, interval.pods.row, queue, count):
+            return count[SCAN_NS]
+        count[SCAN_NS] += scans.period_ns
     return count[JOIN_NS]
 
 
-@borrowing_kernel
-def _batch_ns(batches, waits):
+@no_refcount_kernel
+def _batch_deadline_ns(batches, pending):
     """Return the time at which a batch closes or the controller opens one itself, or MAX."""
     if batches.times.shape[0] == 0:
         return MAX
     opened_ns, last_ns = batches.times
-    at_ns = MAX if waits == 0 else last_ns + batches.retry_ns
+    at_ns = MAX if pending == 0 else last_ns + batches.retry_ns
     if opened_ns >= 0:
-        at_ns = min(at_ns, min(last_ns + batches.idle_ns, opened_ns + batches.most_ns))
+        at_ns = min(at_ns, min(last_ns + batches.idle_ns, opened_ns + batches.max_ns))
     return at_ns
 
 
-@borrowing_kernel
-def _join_batch(batches, now_ns):
+@no_refcount_kernel
+def _extend_batch(batches, now_ns):
     if batches.times.shape[0] > 0:
         if batches.times[0] < 0:
             batches.times[0] = now_ns
@@ -246,202 +246,202 @@ def _join_batch(batches, now_ns):
 # -- One time step -------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _due_ns(course, desk):
+@no_refcount_kernel
+def _due_ns(interval, buffers):
     """Return the time of the next arrival, completion or node join."""
-    count, due_ns = desk.counts, MAX
-    if count[CAME] < course.at_ns.shape[0]:
-        due_ns = min(due_ns, course.at_ns[count[CAME]])
-    if count[PAST_ENDS] < course.ends.at_ns.shape[0]:
-        due_ns = min(due_ns, course.ends.at_ns[count[PAST_ENDS]])
+    count, due_ns = buffers.counts, MAX
+    if count[ARRIVED] < interval.at_ns.shape[0]:
+        due_ns = min(due_ns, interval.at_ns[count[ARRIVED]])
+    if count[COMPLETED] < interval.completions.at_ns.shape[0]:
+        due_ns = min(due_ns, interval.completions.at_ns[count[COMPLETED]])
     if count[TIMERS] > 0:
-        due_ns = min(due_ns, desk.timers[0, 0])
-    if count[NODES] < course.joins.at_ns.shape[0]:
-        due_ns = min(due_ns, course.joins.at_ns[count[NODES]])
+        due_ns = min(due_ns, buffers.timers[0, 0])
+    if count[NODES] < interval.joins.at_ns.shape[0]:
+        due_ns = min(due_ns, interval.joins.at_ns[count[NODES]])
     return due_ns
 
 
-@borrowing_kernel
-def _tell(at_ns, verb, pod, node, kind, rows, desk, told):
-    k = desk.counts[TOLD]
-    desk.counts[TOLD] = k + 1
-    desk.node[k], desk.kind[k] = node, kind
-    told.at_ns[k], told.verb[k], told.pod[k] = at_ns, verb, pod
-    told.node[k] = rows[node] if node >= 0 else -1
+@no_refcount_kernel
+def _emit(at_ns, event_type, pod, node, pod_class, rows, buffers, events):
+    k = buffers.counts[EVENTS]
+    buffers.counts[EVENTS] = k + 1
+    buffers.node[k], buffers.pod_class[k] = node, pod_class
+    events.at_ns[k], events.event_type[k], events.pod[k] = at_ns, event_type, pod
+    events.node[k] = rows[node] if node >= 0 else -1
 
 
-@borrowing_kernel
-def _allow(board, node, allowed):
+@no_refcount_kernel
+def _allow(index, node, allowed):
     """allowed : bool[C]"""
-    for c in range(board.allowed.shape[1]):
-        board.allowed[node, c] = allowed[c]
+    for c in range(index.allowed.shape[1]):
+        index.allowed[node, c] = allowed[c]
 
 
-@borrowing_kernel
-def _shut(board, node):
-    for c in range(board.allowed.shape[1]):
-        board.allowed[node, c] = False
+@no_refcount_kernel
+def _disallow(index, node):
+    for c in range(index.allowed.shape[1]):
+        index.allowed[node, c] = False
 
 
-@borrowing_kernel
-def _join_due(now_ns, course, board, rows, scratch, desk, told):
+@no_refcount_kernel
+def _join_due(now_ns, interval, index, rows, scratch, buffers, events):
     """Add the nodes that join at `now_ns`."""
-    joins, count = course.joins, desk.counts
+    joins, count = interval.joins, buffers.counts
     count[FREED] = 0
     while count[NODES] < joins.at_ns.shape[0] and joins.at_ns[count[NODES]] == now_ns:
         node = joins.node[count[NODES]]
-        _allow(board, node, joins.allowed[count[NODES]])
-        rescore_one(board, node, scratch)
-        desk.freed[count[FREED]] = node
+        _allow(index, node, joins.allowed[count[NODES]])
+        rescore_one(index, node, scratch)
+        buffers.freed[count[FREED]] = node
         count[FREED] += 1
         count[NODES] += 1
-        count[IDLE] += course.rounds.most.shape[0] > 0
-        _tell(now_ns, JOINED, -1, node, -1, rows, desk, told)
+        count[UNDERUTILIZED] += interval.scans.threshold.shape[0] > 0
+        _emit(now_ns, JOINED, -1, node, -1, rows, buffers, events)
 
 
-@borrowing_kernel
-def _end_due(now_ns, course, board, rows, scratch, desk, told):
+@no_refcount_kernel
+def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
     """Complete the pods that end at `now_ns`, in row order."""
-    ends, pods, count, timers = course.ends, course.pods, desk.counts, desk.timers
+    completions, pods, count, timers = interval.completions, interval.pods, buffers.counts, buffers.timers
     while True:
-        k = count[PAST_ENDS]
-        known = k < ends.at_ns.shape[0] and ends.at_ns[k] == now_ns
-        new = count[TIMERS] > 0 and timers[0, 0] == now_ns
-        if not known and not new:
+        k = count[COMPLETED]
+        from_input = k < completions.at_ns.shape[0] and completions.at_ns[k] == now_ns
+        from_heap = count[TIMERS] > 0 and timers[0, 0] == now_ns
+        if not from_input and not from_heap:
             return
-        if known and not (new and timers[1, 0] < ends.row[k]):
-            row, node, kind = ends.row[k], ends.node[k], ends.kind[k]
-            count[PAST_ENDS] += 1
+        if from_input and not (from_heap and timers[1, 0] < completions.row[k]):
+            row, node, pod_class = completions.row[k], completions.node[k], completions.pod_class[k]
+            count[COMPLETED] += 1
         else:
-            place = timers[2, 0]
-            row, node, kind = pods.row[place], desk.where[place], pods.kind[place]
+            pod_index = timers[2, 0]
+            row, node, pod_class = pods.row[pod_index], buffers.bound_to[pod_index], pods.pod_class[pod_index]
             count[TIMERS] -= 1
             pop(timers, count[TIMERS])
-        charge(board, node, kind, -1.0)
-        rescore_one(board, node, scratch)
-        count[IDLE] += _is_idle(board, node, rows[node], course.rounds)
-        desk.freed[count[FREED]] = node
+        charge(index, node, pod_class, -1.0)
+        rescore_one(index, node, scratch)
+        count[UNDERUTILIZED] += _is_underutilized(index, node, rows[node], interval.scans)
+        buffers.freed[count[FREED]] = node
         count[FREED] += 1
-        _tell(now_ns, ENDED, row, node, kind, rows, desk, told)
+        _emit(now_ns, ENDED, row, node, pod_class, rows, buffers, events)
 
 
-@borrowing_kernel
-def _gather(now_ns, course, rows, desk, told, line):
+@no_refcount_kernel
+def _build_batch(now_ns, interval, rows, buffers, events, queue):
     """Build the batch: the arriving pods, plus the pending pods if a pod completed or a node joined."""
-    pods, count, batch = course.pods, desk.counts, desk.batch
+    pods, count, batch = interval.pods, buffers.counts, buffers.batch
     count[BATCH] = 0
-    while count[CAME] < course.at_ns.shape[0] and course.at_ns[count[CAME]] == now_ns:
-        place = count[CAME]
-        _tell(now_ns, ADDED, pods.row[place], -1, -1, rows, desk, told)
-        pods.sequence[place], desk.window[place] = count[SEQUENCE] + count[BATCH], -1
-        batch[count[BATCH]] = place
+    while count[ARRIVED] < interval.at_ns.shape[0] and interval.at_ns[count[ARRIVED]] == now_ns:
+        pod_index = count[ARRIVED]
+        _emit(now_ns, ADDED, pods.row[pod_index], -1, -1, rows, buffers, events)
+        pods.sequence[pod_index], buffers.window[pod_index] = count[SEQUENCE] + count[BATCH], -1
+        batch[count[BATCH]] = pod_index
         count[BATCH] += 1
-        count[CAME] += 1
+        count[ARRIVED] += 1
     count[SEQUENCE] += count[BATCH]
     if count[FREED] > 0:
-        for i in range(count[WAITS]):
-            desk.window[line[i]] = _window(line[i], now_ns, pods, course.rules)
-            batch[count[BATCH]] = line[i]
+        for i in range(count[PENDING]):
+            buffers.window[queue[i]] = _backoff_window(queue[i], now_ns, pods, interval.rules)
+            batch[count[BATCH]] = queue[i]
             count[BATCH] += 1
-    _in_turn(batch, count[BATCH], desk.window, pods)
+    _sort_batch(batch, count[BATCH], buffers.window, pods)
 
 
-@borrowing_kernel
-def _try(now_ns, first_told, course, board, rows, draws, scratch, desk, told):
+@no_refcount_kernel
+def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events):
     """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
-    pods, down, refusals = course.pods, course.rules.down, 0
-    for i in range(desk.counts[BATCH]):
-        place, node = desk.batch[i], -1
-        kind = pods.kind[place]
-        if pods.refusals[place] == 0 or _may_fit(kind, desk.freed, desk.counts[FREED], board):
-            node = best_node(board, kind, draw_for(pods.row[place], draws))
+    pods, down, failures = interval.pods, interval.rules.down, 0
+    for i in range(buffers.counts[BATCH]):
+        pod_index, node = buffers.batch[i], -1
+        pod_class = pods.pod_class[pod_index]
+        if pods.failures[pod_index] == 0 or _may_fit(pod_class, buffers.freed, buffers.counts[FREED], index):
+            node = best_node(index, pod_class, draw_for(pods.row[pod_index], tie_break))
         if node < 0:
-            desk.refused[refusals] = place
-            refusals += 1
-            as_foreseen = pods.may_wait[place]
+            buffers.failed[failures] = pod_index
+            failures += 1
+            no_side_effects = pods.may_wait[pod_index]
         else:
-            charge(board, node, kind, 1.0)
-            rescore_one(board, node, scratch)
-            desk.where[place] = node
-            _tell(now_ns, BOUND, pods.row[place], node, kind, rows, desk, told)
+            charge(index, node, pod_class, 1.0)
+            rescore_one(index, node, scratch)
+            buffers.bound_to[pod_index] = node
+            _emit(now_ns, BOUND, pods.row[pod_index], node, pod_class, rows, buffers, events)
             row = rows[node]
-            as_foreseen = pods.may_go[place] and not (row < down.shape[0] and down[row])
-        if not as_foreseen:
-            _take_back(first_told, board, scratch, desk, told)
+            no_side_effects = pods.may_bind[pod_index] and not (row < down.shape[0] and down[row])
+        if not no_side_effects:
+            _roll_back(first_event, index, scratch, buffers, events)
             return -1
-    return refusals
+    return failures
 
 
-@borrowing_kernel
-def _take_back(first_told, board, scratch, desk, told):
+@no_refcount_kernel
+def _roll_back(first_event, index, scratch, buffers, events):
     """Undo the time step whose events start at `first_event`."""
-    for k in range(first_told, desk.counts[TOLD]):
-        if told.verb[k] == JOINED:
-            _shut(board, desk.node[k])
-        elif told.verb[k] != ADDED:
-            charge(board, desk.node[k], desk.kind[k], -1.0 if told.verb[k] == BOUND else 1.0)
-        if told.verb[k] != ADDED:
-            rescore_one(board, desk.node[k], scratch)
-    desk.counts[TOLD] = first_told
+    for k in range(first_event, buffers.counts[EVENTS]):
+        if events.event_type[k] == JOINED:
+            _disallow(index, buffers.node[k])
+        elif events.event_type[k] != ADDED:
+            charge(index, buffers.node[k], buffers.pod_class[k], -1.0 if events.event_type[k] == BOUND else 1.0)
+        if events.event_type[k] != ADDED:
+            rescore_one(index, buffers.node[k], scratch)
+    buffers.counts[EVENTS] = first_event
 
 
-@borrowing_kernel
-def _start(now_ns, course, desk):
+@no_refcount_kernel
+def _set_timers(now_ns, interval, buffers):
     """Set completion timers for the pods of the batch that were bound and end within the interval."""
-    timers = desk.timers
-    for i in range(desk.counts[BATCH]):
-        place, size = desk.batch[i], desk.counts[TIMERS]
-        lasting = course.pods.lifetime_ns[place]
-        if desk.where[place] >= 0 and lasting < course.before_ns - now_ns:
-            timers[0, size], timers[1, size], timers[2, size] = now_ns + lasting, course.pods.row[place], place
-            rise(timers, size)
-            desk.counts[TIMERS] += 1
+    timers = buffers.timers
+    for i in range(buffers.counts[BATCH]):
+        pod_index, size = buffers.batch[i], buffers.counts[TIMERS]
+        lifetime_ns = interval.pods.lifetime_ns[pod_index]
+        if buffers.bound_to[pod_index] >= 0 and lifetime_ns < interval.before_ns - now_ns:
+            timers[0, size], timers[1, size], timers[2, size] = now_ns + lifetime_ns, interval.pods.row[pod_index], pod_index
+            sift_up(timers, size)
+            buffers.counts[TIMERS] += 1
 
 
-@borrowing_kernel
-def _wait(now_ns, first, refusals, course, desk, line, refused_ns, refused):
+@no_refcount_kernel
+def _requeue(now_ns, first, failures, interval, buffers, queue, failed_ns, failed):
     """Queue the pods of the batch that failed, starting at position `first`."""
-    pods, count = course.pods, desk.counts
-    for i in range(refusals):
-        place = desk.refused[i]
-        pods.refusals[place] += 1
-        pods.since_ns[place], pods.sequence[place] = now_ns, count[SEQUENCE] + i
-        line[first + i] = place
-        if pods.refusals[place] == 1:
-            refused_ns[count[REFUSED]], refused[count[REFUSED]] = now_ns, place
-            count[REFUSED] += 1
-            _join_batch(course.rounds.batches, now_ns)
-    count[SEQUENCE] += refusals
-    count[WAITS] = first + refusals
+    pods, count = interval.pods, buffers.counts
+    for i in range(failures):
+        pod_index = buffers.failed[i]
+        pods.failures[pod_index] += 1
+        pods.since_ns[pod_index], pods.sequence[pod_index] = now_ns, count[SEQUENCE] + i
+        queue[first + i] = pod_index
+        if pods.failures[pod_index] == 1:
+            failed_ns[count[FIRST_FAILURES]], failed[count[FIRST_FAILURES]] = now_ns, pod_index
+            count[FIRST_FAILURES] += 1
+            _extend_batch(interval.scans.batches, now_ns)
+    count[SEQUENCE] += failures
+    count[PENDING] = first + failures
 
 
 @kernel
-def _desk_for(course, told):
-    everybody = course.pods.row.shape[0]
+def _allocate_buffers(interval, events):
+    pod_count = interval.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
-    counts[WAITS], counts[SEQUENCE] = course.line.shape[0], course.sequence
-    counts[LOOK_NS], counts[JOIN_NS] = course.rounds.next_ns, MAX
-    return Desk(
+    counts[PENDING], counts[SEQUENCE] = interval.queue.shape[0], interval.sequence
+    counts[SCAN_NS], counts[JOIN_NS] = interval.scans.next_ns, MAX
+    return LoopBuffers(
         counts,
-        np.empty((3, everybody), dtype=np.int64),
-        np.full(everybody, -1, dtype=np.int64),
-        np.empty(everybody, dtype=np.int64),
-        np.empty(everybody, dtype=np.int64),
-        np.empty(everybody, dtype=np.int64),
-        np.empty(course.ends.row.shape[0] + everybody + course.joins.row.shape[0], dtype=np.int64),
-        np.empty(told.pod.shape[0], dtype=np.int64),
-        np.empty(told.pod.shape[0], dtype=np.int64),
-        np.empty(course.rounds.upcoming.room.shape[1], dtype=np.int64),
+        np.empty((3, pod_count), dtype=np.int64),
+        np.full(pod_count, -1, dtype=np.int64),
+        np.empty(pod_count, dtype=np.int64),
+        np.empty(pod_count, dtype=np.int64),
+        np.empty(pod_count, dtype=np.int64),
+        np.empty(interval.completions.row.shape[0] + pod_count + interval.joins.row.shape[0], dtype=np.int64),
+        np.empty(events.pod.shape[0], dtype=np.int64),
+        np.empty(events.pod.shape[0], dtype=np.int64),
+        np.empty(interval.scans.upcoming.capacity.shape[1], dtype=np.int64),
     )
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _outcome(stop_ns, count):
-    return stop_ns, count[TOLD], count[WAITS], count[SEQUENCE], count[TRIES], count[REFUSED], count[NODES]
+    return stop_ns, count[EVENTS], count[PENDING], count[SEQUENCE], count[ATTEMPTS], count[FIRST_FAILURES], count[NODES]
 
 
 @kernel
-def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
+def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue, failed_ns, failed):
     """Fast-forward through an interval.
 
     Within a time step, nodes join, pods complete in row order, new pods arrive, and then the scheduler attempts the new
@@ -458,40 +458,40 @@ def live(plain, table, rows, draws, to_tell, line, refused_ns, refused):
     Returns the first time that was not simulated, followed by the counts EVENTS, PENDING, SEQUENCE, ATTEMPTS,
     FIRST_FAILURES and NODES. These give the filled lengths of the outputs.
     """
-    before_ns, at_ns, pods, ends, waiting, first, rules, joins, (looks, batches, upcoming, arrears) = plain
-    rounds = Rounds(*looks, Batches(*batches), Upcoming(*upcoming), Arrears(*arrears))
-    course = Course(before_ns, at_ns, Pods(*pods), Ends(*ends), waiting, first, Rules(*rules), Joins(*joins), rounds)
-    return _live(course, Board(*table), rows, draws, Told(*to_tell), line, refused_ns, refused)
+    before_ns, at_ns, pods, completions, initial_queue, first, rules, joins, (scan_fields, batches, upcoming, deferred) = input_tuples
+    scans = ScanSchedule(*scan_fields, BatchingWindow(*batches), UpcomingNodes(*upcoming), DeferredScans(*deferred))
+    interval = FastForwardInput(before_ns, at_ns, IntervalPods(*pods), Completions(*completions), initial_queue, first, RetryRules(*rules), NodeJoins(*joins), scans)
+    return _run_loop(interval, ScoreIndex(*index_tuple), rows, tie_break, EventBuffer(*event_tuple), queue, failed_ns, failed)
 
 
 @kernel
-def _live(course, board, rows, draws, told, line, refused_ns, refused):
+def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed):
     """Run the loop.
 
     This is a separate kernel because a tuple argument is forwarded by reference, whereas a locally built tuple is
     copied for every call.
     """
-    scratch, desk = scratch_for(board), _desk_for(course, told)
-    count = desk.counts
-    late_ns = _first_late_ns(course)
+    scratch, buffers = scratch_for(index), _allocate_buffers(interval, events)
+    count = buffers.counts
+    flush_ns = _first_flush_ns(interval)
     while True:
-        now_ns = _due_ns(course, desk)
-        stop_ns = min(min(course.before_ns, late_ns), _batch_ns(course.rounds.batches, count[WAITS]))
-        stop_ns = min(stop_ns, _looked_until(min(now_ns, stop_ns), course, desk, line))
+        now_ns = _due_ns(interval, buffers)
+        stop_ns = min(min(interval.before_ns, flush_ns), _batch_deadline_ns(interval.scans.batches, count[PENDING]))
+        stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval, buffers, queue))
         if now_ns >= stop_ns:
             return _outcome(stop_ns, count)
-        first_told, nodes = count[TOLD], count[NODES]
-        _join_due(now_ns, course, board, rows, scratch, desk, told)
-        _end_due(now_ns, course, board, rows, scratch, desk, told)
+        first_event, nodes = count[EVENTS], count[NODES]
+        _join_due(now_ns, interval, index, rows, scratch, buffers, events)
+        _complete_due(now_ns, interval, index, rows, scratch, buffers, events)
         sequence = count[SEQUENCE]
-        _gather(now_ns, course, rows, desk, told, line)
-        refusals = _try(now_ns, first_told, course, board, rows, draws, scratch, desk, told)
-        if refusals < 0:
+        _build_batch(now_ns, interval, rows, buffers, events, queue)
+        failures = _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events)
+        if failures < 0:
             count[SEQUENCE], count[NODES] = sequence, nodes
             return _outcome(now_ns, count)
-        count[TRIES] += count[BATCH]
-        _start(now_ns, course, desk)
-        kept = count[WAITS] if count[FREED] == 0 else 0
-        _wait(now_ns, kept, refusals, course, desk, line, refused_ns, refused)
-        if kept == 0:
-            late_ns = _late_ns(now_ns, course.rules) if refusals > 0 else MAX
+        count[ATTEMPTS] += count[BATCH]
+        _set_timers(now_ns, interval, buffers)
+        still_queued = count[PENDING] if count[FREED] == 0 else 0
+        _requeue(now_ns, still_queued, failures, interval, buffers, queue, failed_ns, failed)
+        if still_queued == 0:
+            flush_ns = _flush_ns(now_ns, interval.rules) if failures > 0 else MAX

@@ -13,7 +13,7 @@ from k8slab.kernels.arrays import Ints, Mask
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 
 
-class Pods(NamedTuple):
+class IntervalPods(NamedTuple):
     """The n pods that arrive, in time order, followed by the W pending pods. Every array has n + W rows.
 
     row         : int64  the pod's row in the state
@@ -27,26 +27,26 @@ class Pods(NamedTuple):
     """
 
     row: Ints
-    kind: Ints
+    pod_class: Ints
     lifetime_ns: Ints
     priority: Ints
     may_wait: Mask
-    may_go: Mask
-    refusals: Ints
+    may_bind: Mask
+    failures: Ints
     since_ns: Ints
     sequence: Ints
 
 
-class Ends(NamedTuple):
+class Completions(NamedTuple):
     """Completions of running pods, sorted by time and then by row. at_ns, row, pod_class, node : int64[D]"""
 
     at_ns: Ints
     row: Ints
-    kind: Ints
+    pod_class: Ints
     node: Ints
 
 
-class Joins(NamedTuple):
+class NodeJoins(NamedTuple):
     """Empty nodes that join, in time order. No pod is placed on a node before it joins.
 
     at_ns, row : int64[J]    the time, and the row that the node will have in the state, ascending
@@ -62,11 +62,11 @@ class Joins(NamedTuple):
     allowed: Mask
 
 
-_NONE: Final = np.zeros(0, dtype=np.int64)
-NO_JOINS: Final = Joins(_NONE, _NONE, _NONE, _NONE, np.zeros((0, 0), dtype=np.bool_))
+_EMPTY: Final = np.zeros(0, dtype=np.int64)
+NO_JOINS: Final = NodeJoins(_EMPTY, _EMPTY, _EMPTY, _EMPTY, np.zeros((0, 0), dtype=np.bool_))
 
 
-class Rules(NamedTuple):
+class RetryRules(NamedTuple):
     """The retry rules for unschedulable pods. See `application.scheduling.controller`.
 
     backoff_ns : int64[S]  the backoff after the k-th failure; the last value applies to all later failures
@@ -77,15 +77,15 @@ class Rules(NamedTuple):
     down       : bool[d]   nodes on which a binding has further effects, such as failed nodes; False beyond d
     """
 
-    spans_ns: Ints
+    backoff_ns: Ints
     window_ns: int
     backs_off: bool
-    late_ns: int
-    every_ns: int
+    flush_after_ns: int
+    flush_period_ns: int
     down: Mask
 
 
-class Batches(NamedTuple):
+class BatchingWindow(NamedTuple):
     """The batching window of a controller that handles pending pods in batches, as Karpenter does.
 
     A pod's first scheduling failure opens a batch, or extends the open one.
@@ -98,15 +98,15 @@ class Batches(NamedTuple):
     """
 
     idle_ns: int
-    most_ns: int
+    max_ns: int
     retry_ns: int
     times: Ints
 
 
-NO_BATCHES: Final = Batches(0, 0, 0, _NONE)
+NO_BATCH_WINDOW: Final = BatchingWindow(0, 0, 0, _EMPTY)
 
 
-class Upcoming(NamedTuple):
+class UpcomingNodes(NamedTuple):
     """Nodes that were requested but have not joined, in G node groups. The K pod classes are the autoscaler's.
 
     nodes     : int64[G]
@@ -117,18 +117,18 @@ class Upcoming(NamedTuple):
     """
 
     nodes: Ints
-    room: Ints
-    kind: npt.NDArray[np.int32]
+    capacity: Ints
+    pod_class: npt.NDArray[np.int32]
     request: Ints
     allowed: Mask
 
 
-NONE_UPCOMING: Final = Upcoming(
-    _NONE, _NONE.reshape(0, 0), _NONE.astype(np.int32), _NONE.reshape(0, 0), NO_JOINS.allowed
+NO_UPCOMING_NODES: Final = UpcomingNodes(
+    _EMPTY, _EMPTY.reshape(0, 0), _EMPTY.astype(np.int32), _EMPTY.reshape(0, 0), NO_JOINS.allowed
 )
 
 
-class Arrears(NamedTuple):
+class DeferredScans(NamedTuple):
     """Cluster-autoscaler scans that are deferred until the fast-forward interval ends.
 
     Each scan requests at most one node per pending pod. Deferring is safe because the interval ends before any
@@ -142,14 +142,14 @@ class Arrears(NamedTuple):
     """
 
     boot_ns: Ints
-    others: int
-    waited: Ints
+    other_pods: int
+    pending: Ints
 
 
-NO_ARREARS: Final = Arrears(_NONE, 0, _NONE.reshape(2, 0))
+NO_DEFERRED_SCANS: Final = DeferredScans(_EMPTY, 0, _EMPTY.reshape(2, 0))
 
 
-class Rounds(NamedTuple):
+class ScanSchedule(NamedTuple):
     """The periodic scans of a node autoscaler, and the conditions under which they can be skipped.
 
     A scan has no effect if no node has become underutilized and all pending pods fit the `upcoming` nodes by first fit.
@@ -166,19 +166,19 @@ class Rounds(NamedTuple):
     """
 
     next_ns: int
-    every_ns: int
+    period_ns: int
     before_ns: int
-    most: npt.NDArray[np.float64]
-    shared: Ints
-    batches: Batches = NO_BATCHES
-    upcoming: Upcoming = NONE_UPCOMING
-    arrears: Arrears = NO_ARREARS
+    threshold: npt.NDArray[np.float64]
+    resources: Ints
+    batches: BatchingWindow = NO_BATCH_WINDOW
+    upcoming: UpcomingNodes = NO_UPCOMING_NODES
+    deferred: DeferredScans = NO_DEFERRED_SCANS
 
 
-NO_ROUNDS: Final = Rounds(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _NONE)
+NO_SCANS: Final = ScanSchedule(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _EMPTY)
 
 
-class Told(NamedTuple):
+class EventBuffer(NamedTuple):
     """The events of an interval, in order.
 
     at_ns      : int64[K]
@@ -188,12 +188,12 @@ class Told(NamedTuple):
     """
 
     at_ns: Ints
-    verb: npt.NDArray[np.int8]
+    event_type: npt.NDArray[np.int8]
     pod: Ints
     node: Ints
 
 
-class Course(NamedTuple):
+class FastForwardInput(NamedTuple):
     """The input of a fast-forward interval.
 
     before_ns : the end of the interval, exclusive
@@ -204,25 +204,25 @@ class Course(NamedTuple):
 
     before_ns: int
     at_ns: Ints
-    pods: Pods
-    ends: Ends
-    line: Ints
+    pods: IntervalPods
+    completions: Completions
+    queue: Ints
     sequence: int
-    rules: Rules
-    joins: Joins
-    rounds: Rounds = NO_ROUNDS
+    rules: RetryRules
+    joins: NodeJoins
+    scans: ScanSchedule = NO_SCANS
 
-    def plain(self) -> tuple[object, ...]:
+    def as_tuples(self) -> tuple[object, ...]:
         """Return the input as plain tuples.
 
         Numba types them five times faster, because for a NamedTuple it reads all field names on every call.
         """
-        before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds = self
-        looks = rounds[:-3], rounds.batches[:], rounds.upcoming[:], rounds.arrears[:]
-        return before_ns, at_ns, pods[:], ends[:], line, sequence, rules[:], joins[:], looks
+        before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans = self
+        scan_tuples = scans[:-3], scans.batches[:], scans.upcoming[:], scans.deferred[:]
+        return before_ns, at_ns, pods[:], completions[:], queue, sequence, rules[:], joins[:], scan_tuples
 
 
-class Lived(NamedTuple):
+class FastForwardResult(NamedTuple):
     """The result of a fast-forward interval.
 
     before_ns : the first time not simulated: the end of the interval, or a time that needs the normal event loop
@@ -232,10 +232,10 @@ class Lived(NamedTuple):
     failed_ns, failed : int64[F]  the time and the index into `pods` of each pod's first scheduling failure
     """
 
-    told: Told
+    events: EventBuffer
     before_ns: int
-    line: Ints
+    queue: Ints
     sequence: int
-    tried: int
-    refused_ns: Ints
-    refused: Ints
+    attempts: int
+    failed_ns: Ints
+    failed: Ints

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 
 GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 FIRST, SECOND = np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB)
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def uniform(seed, rows, attempts, drawn):
     """Draw a number in (0, 1) for each row and attempt, with the splitmix64 mixer (Steele, Lea and Flood, OOPSLA 2014).
 
@@ -28,8 +28,8 @@ def uniform(seed, rows, attempts, drawn):
         drawn[i] = (np.float64(state >> np.uint64(11)) + 0.5) / 2.0**53
 
 
-@borrowing_kernel
-def struck(after_ns, rows, start_ns, end_ns, places):
+@no_refcount_kernel
+def find_faulted(after_ns, rows, start_ns, end_ns, indices):
     """Find the containers that a fault hits before they end, and return their number.
 
     after_ns               : int64[P]  the time from container start to the fault, or NEVER
@@ -39,6 +39,6 @@ def struck(after_ns, rows, start_ns, end_ns, places):
     count = 0
     for i in range(rows.shape[0]):
         if after_ns[rows[i]] < end_ns[i] - start_ns[i]:
-            places[count] = i
+            indices[count] = i
             count += 1
     return count

@@ -7,14 +7,14 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
 
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 NEVER = 2**63 - 1
 
 
-class Cluster(NamedTuple):
+class StateArrays(NamedTuple):
     """The columns of the state that events read and update. Phase codes come from the caller.
 
     allocatable, requested : int64[R, >= N]
@@ -49,26 +49,26 @@ class Cluster(NamedTuple):
 def _fits(cluster, pod, node):
     """Return whether a node has the resources that a pod requests. Other resources may be overcommitted."""
     for r in range(cluster.request.shape[1]):
-        asked = cluster.request[pod, r]
-        if asked > 0 and cluster.requested[r, node] + asked > cluster.allocatable[r, node]:
+        request = cluster.request[pod, r]
+        if request > 0 and cluster.requested[r, node] + request > cluster.allocatable[r, node]:
             return False
     return True
 
 
 @inlined_kernel
-def _legal(cluster, kind, pod, node, phases, force):
+def _is_valid(cluster, event_type, pod, node, phases, force):
     pending, running, _ = phases
-    if kind == JOINED:
+    if event_type == JOINED:
         return 0 <= node < cluster.node_alive.shape[0] and not cluster.node_alive[node]
     if pod < 0 or pod >= cluster.alive.shape[0]:
         return False
-    if kind == ADDED:
+    if event_type == ADDED:
         return not cluster.alive[pod] and cluster.phase[pod] == pending and cluster.last_node[pod] < 0
     if node < 0 or node >= cluster.node_alive.shape[0] or not cluster.alive[pod]:
         return False
-    if kind == BOUND:
-        waits = cluster.phase[pod] == pending and cluster.node[pod] < 0
-        return waits and cluster.node_alive[node] and (force or _fits(cluster, pod, node))
+    if event_type == BOUND:
+        is_pending = cluster.phase[pod] == pending and cluster.node[pod] < 0
+        return is_pending and cluster.node_alive[node] and (force or _fits(cluster, pod, node))
     return cluster.node[pod] == node and cluster.phase[pod] == running
 
 
@@ -79,12 +79,12 @@ def _charge(cluster, pod, node, sign):
 
 
 @inlined_kernel
-def _act(cluster, kind, pod, node, phases):
-    if kind == JOINED:
+def _apply(cluster, event_type, pod, node, phases):
+    if event_type == JOINED:
         cluster.node_alive[node] = True
-    elif kind == ADDED:
+    elif event_type == ADDED:
         cluster.alive[pod] = True
-    elif kind == BOUND:
+    elif event_type == BOUND:
         _charge(cluster, pod, node, 1)
         cluster.node[pod] = node
         cluster.phase[pod] = phases[1]
@@ -95,12 +95,12 @@ def _act(cluster, kind, pod, node, phases):
 
 
 @inlined_kernel
-def _undo(cluster, kind, pod, node, phases):
-    if kind == JOINED:
+def _undo(cluster, event_type, pod, node, phases):
+    if event_type == JOINED:
         cluster.node_alive[node] = False
-    elif kind == ADDED:
+    elif event_type == ADDED:
         cluster.alive[pod] = False
-    elif kind == BOUND:
+    elif event_type == BOUND:
         _charge(cluster, pod, node, -1)
         cluster.node[pod] = -1
         cluster.phase[pod] = phases[0]
@@ -111,22 +111,22 @@ def _undo(cluster, kind, pod, node, phases):
 
 
 @inlined_kernel
-def _stamp(cluster, at_ns, kind, pod, node):
+def _set_timestamps(cluster, at_ns, event_type, pod, node):
     """Set the timestamps of a bound pod, or clear those of a completed one."""
-    if kind != JOINED:
+    if event_type != JOINED:
         cluster.nominated[pod] = -1
-    if kind == BOUND:
+    if event_type == BOUND:
         cluster.last_node[pod] = node
         # A pod that was observed running earlier keeps its recorded start time.
         cluster.started[pod] = min(cluster.started[pod], at_ns)
         cluster.runs[pod] = cluster.unready[pod] = at_ns
         cluster.ready[pod] = at_ns + cluster.startup[pod]
-    elif kind == ENDED:
+    elif event_type == ENDED:
         cluster.runs[pod] = cluster.ready[pod] = cluster.unready[pod] = NEVER
 
 
-@borrowing_kernel
-def play(at_ns, kinds, pods, nodes, cluster, phases, force):
+@no_refcount_kernel
+def apply_events(at_ns, event_types, pods, nodes, cluster, phases, force):
     """Apply all events in order and return -1. If one is invalid, change nothing and return its index.
 
     at_ns       : int64[K]
@@ -136,28 +136,28 @@ def play(at_ns, kinds, pods, nodes, cluster, phases, force):
     phases      : the codes of (pending, running, succeeded)
     force       : bind pods even if they do not fit
     """
-    for k in range(kinds.shape[0]):
-        if not _legal(cluster, kinds[k], pods[k], nodes[k], phases, force):
-            for back in range(k - 1, -1, -1):
-                _undo(cluster, kinds[back], pods[back], nodes[back], phases)
+    for k in range(event_types.shape[0]):
+        if not _is_valid(cluster, event_types[k], pods[k], nodes[k], phases, force):
+            for earlier in range(k - 1, -1, -1):
+                _undo(cluster, event_types[earlier], pods[earlier], nodes[earlier], phases)
             return k
-        _act(cluster, kinds[k], pods[k], nodes[k], phases)
-    for k in range(kinds.shape[0]):
-        _stamp(cluster, at_ns[k], kinds[k], pods[k], nodes[k])
+        _apply(cluster, event_types[k], pods[k], nodes[k], phases)
+    for k in range(event_types.shape[0]):
+        _set_timestamps(cluster, at_ns[k], event_types[k], pods[k], nodes[k])
     return -1
 
 
-@borrowing_kernel
-def batches(at_ns, kinds, firsts):
+@no_refcount_kernel
+def find_runs(at_ns, event_types, starts):
     """Fill `starts`, int64[K], with the start of each run of events with equal time and type.
 
     Returns the number of runs, or -1 if time decreases or an event type is negative.
     """
     count = 0
-    for k in range(kinds.shape[0]):
-        if kinds[k] < 0 or (k > 0 and at_ns[k] < at_ns[k - 1]):
+    for k in range(event_types.shape[0]):
+        if event_types[k] < 0 or (k > 0 and at_ns[k] < at_ns[k - 1]):
             return -1
-        if k == 0 or at_ns[k] != at_ns[k - 1] or kinds[k] != kinds[k - 1]:
-            firsts[count] = k
+        if k == 0 or at_ns[k] != at_ns[k - 1] or event_types[k] != event_types[k - 1]:
+            starts[count] = k
             count += 1
     return count

@@ -2,46 +2,46 @@
 
 from __future__ import annotations
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 
 NEVER = 2**63 - 1
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _earlier(heap, a, b):
     return heap[0, a] < heap[0, b] or (heap[0, a] == heap[0, b] and heap[1, a] < heap[1, b])
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _swap(heap, a, b):
     for row in range(heap.shape[0]):
         heap[row, a], heap[row, b] = heap[row, b], heap[row, a]
 
 
-@borrowing_kernel
-def rise(heap, at):
+@no_refcount_kernel
+def sift_up(heap, position):
     """Restore the heap order after a column was appended at `position`."""
-    while at > 0 and _earlier(heap, at, (at - 1) // 2):
-        _swap(heap, at, (at - 1) // 2)
-        at = (at - 1) // 2
+    while position > 0 and _earlier(heap, position, (position - 1) // 2):
+        _swap(heap, position, (position - 1) // 2)
+        position = (position - 1) // 2
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def pop(heap, size):
     """Move the minimum to column `size`, leaving a heap of `size` columns."""
     _swap(heap, 0, size)
-    at = 0
-    while 2 * at + 1 < size:
-        child = 2 * at + 1
+    position = 0
+    while 2 * position + 1 < size:
+        child = 2 * position + 1
         if child + 1 < size and _earlier(heap, child + 1, child):
             child += 1
-        if not _earlier(heap, child, at):
+        if not _earlier(heap, child, position):
             break
-        _swap(heap, at, child)
-        at = child
+        _swap(heap, position, child)
+        position = child
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def put(heap, size, due_ns, at_ns, rows):
     """Set the timers of `rows`, and return the new heap size. A time of NEVER cancels the timer.
 
@@ -53,13 +53,13 @@ def put(heap, size, due_ns, at_ns, rows):
         due_ns[rows[i]] = at_ns[i]
         if at_ns[i] != NEVER:
             heap[0, size], heap[1, size] = at_ns[i], rows[i]
-            rise(heap, size)
+            sift_up(heap, size)
             size += 1
     return size
 
 
-@borrowing_kernel
-def ends_of(rows, start_ns, lifetime_ns, node, end_ns):
+@no_refcount_kernel
+def completion_times(rows, start_ns, lifetime_ns, node, end_ns):
     """Fill `end_ns` with the completion time of each pod, or NEVER if it is not on a node.
 
     rows, start_ns, end_ns : int64[n]
@@ -67,12 +67,12 @@ def ends_of(rows, start_ns, lifetime_ns, node, end_ns):
     node                   : int32[P]
     """
     for i in range(rows.shape[0]):
-        runs = node[rows[i]] >= 0
-        end_ns[i] = start_ns[i] + min(lifetime_ns[rows[i]], NEVER - start_ns[i]) if runs else NEVER
+        is_running = node[rows[i]] >= 0
+        end_ns[i] = start_ns[i] + min(lifetime_ns[rows[i]], NEVER - start_ns[i]) if is_running else NEVER
 
 
-@borrowing_kernel
-def take_before(heap, size, due_ns, before_ns, taken):
+@no_refcount_kernel
+def pop_before(heap, size, due_ns, before_ns, taken):
     """Pop all timers due before `before_ns`. Return the new heap size and the number that were not stale.
 
     taken : int64[2, capacity]  output: the time and row of each such timer, in order

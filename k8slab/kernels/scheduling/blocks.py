@@ -18,9 +18,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel, kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
-from k8slab.kernels.scheduling.encoded_scores import are_whole, enter_whole, score_slots
+from k8slab.kernels.scheduling.encoded_scores import is_fixed_point_exact, score_slots, store_slot
 from k8slab.kernels.scheduling.lanes import LANES, count_equal
 
 SIZE = 64
@@ -69,134 +69,134 @@ class Blocks(NamedTuple):
     inverse: Floats
     node: npt.NDArray[np.int32]
     slot: npt.NDArray[np.int32]
-    left: Floats
-    part: Floats
-    raised: npt.NDArray[np.int32]
-    whole: npt.NDArray[np.bool_]
-    free: Floats
-    least: Floats
-    most: Floats
+    slot_free: Floats
+    scale: Floats
+    bias_diff: npt.NDArray[np.int32]
+    fixed_point_exact: npt.NDArray[np.bool_]
+    max_free: Floats
+    min_inverse: Floats
+    max_inverse: Floats
     share: Floats
     half: Floats
-    emptiest: Floats
-    fullest: Floats
-    low: Floats
-    high: Floats
-    lowest: npt.NDArray[np.int32]
-    owner: npt.NDArray[np.int32]
+    min_mean: Floats
+    max_mean: Floats
+    min_tilt: Floats
+    max_tilt: Floats
+    lowest_row: npt.NDArray[np.int32]
+    block_group: npt.NDArray[np.int32]
     kind: npt.NDArray[np.int32]
     bonus: Floats
     group: npt.NDArray[np.int32]
-    open: Ints
-    made: Ints
+    next_slot: Ints
+    counters: Ints
     bound: npt.NDArray[np.int32]
-    points: npt.NDArray[np.int32]
-    tied: npt.NDArray[np.uint8]
+    encoded: npt.NDArray[np.int32]
+    tie_stamps: npt.NDArray[np.uint8]
 
 
 # -- Lookup ------------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _bound_blocks(blocks, request, c, pair):
+@no_refcount_kernel
+def _bound_blocks(blocks, request, c, fused):
     """Fill `blocks.bound` with an upper bound on each block's encoded scores; 0 if the pod fits none of it.
 
     If the pod fits, a requested fraction f becomes f + request / allocatable. The mean fraction and the imbalance of
     all nodes of one size therefore shift by the same amount as the block's bounds. Flooring each resource's score can
     only lower the result.
     """
-    count, bound = blocks.made[0], blocks.bound
-    ask0, ask1 = request[pair.first, c], request[pair.second, c]
+    count, bound = blocks.counters[0], blocks.bound
+    request0, request1 = request[fused.first, c], request[fused.second, c]
     share0, share1 = blocks.share[0], blocks.share[1]
-    most0, most1, least0, least1 = blocks.most[0], blocks.most[1], blocks.least[0], blocks.least[1]
-    emptiest, fullest, low, high, half = blocks.emptiest, blocks.fullest, blocks.low, blocks.high, blocks.half
-    bonus, of_use = blocks.bonus, pair.weight[0]
-    of_balance = pair.weight[3] if ask0 + ask1 > 0.0 else 0.0
-    sign = 1.0 if pair.least else 0.0
+    max_inverse0, max_inverse1, min_inverse0, min_inverse1 = blocks.max_inverse[0], blocks.max_inverse[1], blocks.min_inverse[0], blocks.min_inverse[1]
+    min_mean, max_mean, min_tilt, max_tilt, half = blocks.min_mean, blocks.max_mean, blocks.min_tilt, blocks.max_tilt, blocks.half
+    bonus, allocation_weight = blocks.bonus, fused.weight[0]
+    balance_weight = fused.weight[3] if request0 + request1 > 0.0 else 0.0
+    sign = 1.0 if fused.least_allocated else 0.0
     for b in range(count):
-        empty = 1.0 - emptiest[b] - share0[b] * ask0 * least0[b] - share1[b] * ask1 * least1[b]
-        full = fullest[b] + share0[b] * ask0 * most0[b] + share1[b] * ask1 * most1[b]
-        use = np.floor(100.0 * (sign * empty + (1.0 - sign) * full) + _SLACK)
-        use = use if use < 100.0 else 100.0
-        use = use if use > 0.0 else 0.0
-        over = low[b] + ask0 * least0[b] - ask1 * most1[b]
-        under = ask1 * least1[b] - ask0 * most0[b] - high[b]
-        apart = over if over > under else under
-        apart = apart if apart > 0.0 else 0.0
-        balance = np.floor((1.0 - apart * half[b]) * 100.0 + _SLACK)
+        empty = 1.0 - min_mean[b] - share0[b] * request0 * min_inverse0[b] - share1[b] * request1 * min_inverse1[b]
+        full = max_mean[b] + share0[b] * request0 * max_inverse0[b] + share1[b] * request1 * max_inverse1[b]
+        allocation = np.floor(100.0 * (sign * empty + (1.0 - sign) * full) + _SLACK)
+        allocation = allocation if allocation < 100.0 else 100.0
+        allocation = allocation if allocation > 0.0 else 0.0
+        over = min_tilt[b] + request0 * min_inverse0[b] - request1 * max_inverse1[b]
+        under = request1 * min_inverse1[b] - request0 * max_inverse0[b] - max_tilt[b]
+        imbalance = over if over > under else under
+        imbalance = imbalance if imbalance > 0.0 else 0.0
+        balance = np.floor((1.0 - imbalance * half[b]) * 100.0 + _SLACK)
         balance = balance if balance > 0.0 else 0.0
-        bound[b] = np.int32(of_use * use + of_balance * balance + bonus[b]) + 1
+        bound[b] = np.int32(allocation_weight * allocation + balance_weight * balance + bonus[b]) + 1
     for r in range(request.shape[0]):
-        ask, free = request[r, c], blocks.free[r]
-        if ask > 0.0:
+        amount, free = request[r, c], blocks.max_free[r]
+        if amount > 0.0:
             for b in range(count):
-                bound[b] = bound[b] if ask <= free[b] else 0
+                bound[b] = bound[b] if amount <= free[b] else 0
 
 
-@borrowing_kernel
-def _score_block(blocks, b, request, c, pair, share):
+@no_refcount_kernel
+def _score_block(blocks, b, request, c, fused, mean_factor):
     """Fill `blocks.encoded` with the encoded score of each slot of block `b`."""
-    if not blocks.whole[b] or _score_whole(blocks, b, request, c, pair, share):
-        _score_exactly(blocks, b, request, c, pair)
+    if not blocks.fixed_point_exact[b] or _score_fixed_point(blocks, b, request, c, fused, mean_factor):
+        _score_exactly(blocks, b, request, c, fused)
 
 
-@borrowing_kernel
-def _score_whole(blocks, b, request, c, pair, share):
+@no_refcount_kernel
+def _score_fixed_point(blocks, b, request, c, fused, mean_factor):
     """Score a block in fixed point. Return True if the result is ambiguous and must be recomputed."""
-    points, first = blocks.points[0], b * SIZE
+    encoded, first = blocks.encoded[0], b * SIZE
     stop = first + SIZE
-    ask0, ask1 = request[pair.first, c], request[pair.second, c]
-    of_balance = np.int32(pair.weight[3] if ask0 + ask1 > 0.0 else 0.0)
-    weights = (share[0], share[1], np.int32(pair.weight[0]), of_balance, np.int32(blocks.bonus[b] + 1.0))
-    if score_slots(blocks.left, blocks.part, blocks.raised, first, ask0, ask1, weights, blocks.points):
+    request0, request1 = request[fused.first, c], request[fused.second, c]
+    balance_weight = np.int32(fused.weight[3] if request0 + request1 > 0.0 else 0.0)
+    weights = (mean_factor[0], mean_factor[1], np.int32(fused.weight[0]), balance_weight, np.int32(blocks.bonus[b] + 1.0))
+    if score_slots(blocks.slot_free, blocks.scale, blocks.bias_diff, first, request0, request1, weights, blocks.encoded):
         return True
     for r in range(request.shape[0]):
-        ask, can, held = request[r, c], blocks.allocatable[r][first:stop], blocks.requested[r][first:stop]
-        if ask > 0.0 and r != pair.first and r != pair.second:
-            for i in range(points.shape[0]):
-                points[i] = points[i] if held[i] + ask <= can[i] else 0
+        amount, capacity, held = request[r, c], blocks.allocatable[r][first:stop], blocks.requested[r][first:stop]
+        if amount > 0.0 and r != fused.first and r != fused.second:
+            for i in range(encoded.shape[0]):
+                encoded[i] = encoded[i] if held[i] + amount <= capacity[i] else 0
     return False
 
 
-@borrowing_kernel
-def _score_exactly(blocks, b, request, c, pair):
-    points, first = blocks.points[0], b * SIZE
+@no_refcount_kernel
+def _score_exactly(blocks, b, request, c, fused):
+    encoded, first = blocks.encoded[0], b * SIZE
     stop = first + SIZE
-    ask0, ask1 = request[pair.first, c], request[pair.second, c]
-    can0, can1 = blocks.allocatable[pair.first][first:stop], blocks.allocatable[pair.second][first:stop]
-    held0, held1 = blocks.requested[pair.first][first:stop], blocks.requested[pair.second][first:stop]
-    part0, part1 = blocks.inverse[0][first:stop], blocks.inverse[1][first:stop]
-    of_use, weight0, weight1, of_balance = pair.weight[0], pair.weight[1], pair.weight[2], pair.weight[3]
-    of_balance = of_balance if ask0 + ask1 > 0.0 else 0.0
-    counted0 = weight0 if blocks.share[0, b] > 0.0 else 0.0
-    counted1 = weight1 if blocks.share[1, b] > 0.0 else 0.0
-    whole, half = 1.0 / (counted0 + counted1) if counted0 + counted1 > 0.0 else 1.0, blocks.half[b]
-    start, sign, bonus = (1.0, -1.0, blocks.bonus[b]) if pair.least else (0.0, 1.0, blocks.bonus[b])
-    for i in range(points.shape[0]):
-        used0, used1 = held0[i] + ask0, held1[i] + ask1
-        share0, share1 = start * can0[i] + sign * used0, start * can1[i] + sign * used1
-        share0, share1 = share0 if share0 > 0.0 else 0.0, share1 if share1 > 0.0 else 0.0
-        share0, share1 = share0 if share0 < can0[i] else can0[i], share1 if share1 < can1[i] else can1[i]
-        score0 = np.floor((100.0 * share0 + 0.5) * part0[i])
-        score1 = np.floor((100.0 * share1 + 0.5) * part1[i])
-        use = np.floor((counted0 * score0 + counted1 * score1 + 0.5) * whole)
-        full0 = used0 / (can0[i] if can0[i] > 0.0 else 1.0)
-        full1 = used1 / (can1[i] if can1[i] > 0.0 else 1.0)
-        full0, full1 = full0 if full0 < 1.0 else 1.0, full1 if full1 < 1.0 else 1.0
-        balance = np.floor((1.0 - np.abs(full1 - full0) * half) * 100.0)
-        points[i] = np.int32(of_use * use + of_balance * balance + bonus) + 1
+    request0, request1 = request[fused.first, c], request[fused.second, c]
+    cap0, cap1 = blocks.allocatable[fused.first][first:stop], blocks.allocatable[fused.second][first:stop]
+    held0, held1 = blocks.requested[fused.first][first:stop], blocks.requested[fused.second][first:stop]
+    inverse0, inverse1 = blocks.inverse[0][first:stop], blocks.inverse[1][first:stop]
+    allocation_weight, weight0, weight1, balance_weight = fused.weight[0], fused.weight[1], fused.weight[2], fused.weight[3]
+    balance_weight = balance_weight if request0 + request1 > 0.0 else 0.0
+    active0 = weight0 if blocks.share[0, b] > 0.0 else 0.0
+    active1 = weight1 if blocks.share[1, b] > 0.0 else 0.0
+    inverse_weight, half = 1.0 / (active0 + active1) if active0 + active1 > 0.0 else 1.0, blocks.half[b]
+    start, sign, bonus = (1.0, -1.0, blocks.bonus[b]) if fused.least_allocated else (0.0, 1.0, blocks.bonus[b])
+    for i in range(encoded.shape[0]):
+        used0, used1 = held0[i] + request0, held1[i] + request1
+        amount0, amount1 = start * cap0[i] + sign * used0, start * cap1[i] + sign * used1
+        amount0, amount1 = amount0 if amount0 > 0.0 else 0.0, amount1 if amount1 > 0.0 else 0.0
+        amount0, amount1 = amount0 if amount0 < cap0[i] else cap0[i], amount1 if amount1 < cap1[i] else cap1[i]
+        score0 = np.floor((100.0 * amount0 + 0.5) * inverse0[i])
+        score1 = np.floor((100.0 * amount1 + 0.5) * inverse1[i])
+        allocation = np.floor((active0 * score0 + active1 * score1 + 0.5) * inverse_weight)
+        fraction0 = used0 / (cap0[i] if cap0[i] > 0.0 else 1.0)
+        fraction1 = used1 / (cap1[i] if cap1[i] > 0.0 else 1.0)
+        fraction0, fraction1 = fraction0 if fraction0 < 1.0 else 1.0, fraction1 if fraction1 < 1.0 else 1.0
+        balance = np.floor((1.0 - np.abs(fraction1 - fraction0) * half) * 100.0)
+        encoded[i] = np.int32(allocation_weight * allocation + balance_weight * balance + bonus) + 1
     for r in range(request.shape[0]):
-        ask, can, held = request[r, c], blocks.allocatable[r][first:stop], blocks.requested[r][first:stop]
-        if ask > 0.0:
-            for i in range(points.shape[0]):
-                points[i] = points[i] if held[i] + ask <= can[i] else 0
+        amount, capacity, held = request[r, c], blocks.allocatable[r][first:stop], blocks.requested[r][first:stop]
+        if amount > 0.0:
+            for i in range(encoded.shape[0]):
+                encoded[i] = encoded[i] if held[i] + amount <= capacity[i] else 0
     node = blocks.node[first:stop]
-    for i in range(points.shape[0]):
-        points[i] = points[i] if node[i] >= 0 else 0
+    for i in range(encoded.shape[0]):
+        encoded[i] = encoded[i] if node[i] >= 0 else 0
 
 
-@borrowing_kernel
-def best_in_blocks(blocks, request, c, allowed, pair, share, is_drawn, draw):
+@no_refcount_kernel
+def best_in_blocks(blocks, request, c, allowed, fused, mean_factor, random_ties, draw):
     """Return the best node for a class, or -1. Ties go to the lowest row, or to the one that `draw` picks.
 
     request     : float64[R, C]
@@ -204,62 +204,62 @@ def best_in_blocks(blocks, request, c, allowed, pair, share, is_drawn, draw):
     mean_factor : int32[2]     see `encoded_scores.FixedPointScorer`
     draw        : in [0, 1)
     """
-    _bound_blocks(blocks, request, c, pair)
-    bound, points, tied = blocks.bound, blocks.points[0], blocks.tied[0]
-    likely = 0
-    for b in range(blocks.made[0]):
+    _bound_blocks(blocks, request, c, fused)
+    bound, encoded, stamps = blocks.bound, blocks.encoded[0], blocks.tie_stamps[0]
+    top_block = 0
+    for b in range(blocks.counters[0]):
         bound[b] &= allowed[blocks.kind[b], c]
-        likely = b if bound[b] > bound[likely] else likely
-    best, many, row, stamp = np.int32(1), 0, -1, _next_stamp(blocks)
-    for k in range(-1, blocks.made[0]):
+        top_block = b if bound[b] > bound[top_block] else top_block
+    best, ties, row, stamp = np.int32(1), 0, -1, _next_stamp(blocks)
+    for k in range(-1, blocks.counters[0]):
         # Start with the highest bound: a good early result prunes more blocks.
-        b = likely if k < 0 else k
-        if bound[b] < best or (k == likely) or (not is_drawn and bound[b] == best and blocks.lowest[b] > row >= 0):
+        b = top_block if k < 0 else k
+        if bound[b] < best or (k == top_block) or (not random_ties and bound[b] == best and blocks.lowest_row[b] > row >= 0):
             continue
-        _score_block(blocks, b, request, c, pair, share)
-        most = np.int32(0)
-        for i in range(points.shape[0]):
-            most = points[i] if points[i] > most else most
-        if most < best:
+        _score_block(blocks, b, request, c, fused, mean_factor)
+        block_best = np.int32(0)
+        for i in range(encoded.shape[0]):
+            block_best = encoded[i] if encoded[i] > block_best else block_best
+        if block_best < best:
             continue
-        if most > best:
-            best, many, row = most, 0, -1
+        if block_best > best:
+            best, ties, row = block_best, 0, -1
             stamp = _next_stamp(blocks)
-        for i in range(points.shape[0]):
-            if points[i] == best:
+        for i in range(encoded.shape[0]):
+            if encoded[i] == best:
                 node = blocks.node[b * SIZE + i]
-                if is_drawn:
-                    tied[node] = stamp
-                    many += 1
+                if random_ties:
+                    stamps[node] = stamp
+                    ties += 1
                 else:
                     row = node if row < 0 or node < row else row
-    return _stamped(blocks.tied, stamp, int(draw * many)) if many > 0 else np.int64(row)
+    return _select_stamped(blocks.tie_stamps, stamp, int(draw * ties)) if ties > 0 else np.int64(row)
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _next_stamp(blocks):
     """Return a stamp that no node has."""
-    made, tied = blocks.made, blocks.tied
-    made[2] += 1
-    if made[2] == 256:
-        made[2] = 1
-        tied[:, :] = 0
-    return np.uint8(made[2])
+    counters, stamps = blocks.counters, blocks.tie_stamps
+    counters[2] += 1
+    if counters[2] == 256:
+        counters[2] = 1
+        stamps[:, :] = 0
+    return np.uint8(counters[2])
 
 
-@borrowing_kernel
-def _stamped(stamps, stamp, rank):
+@no_refcount_kernel
+def _select_stamped(stamps, stamp, rank):
     """Return the row with this rank among those that have `stamp`. There must be more than `rank` such rows.
 
     Stamps avoid a sorted list of ties: an empty cluster has tens of thousands of tied nodes, and listing them in order
     would take as long as scoring them.
     """
     rows, start = stamps[0], 0
-    here = count_equal(stamps, 0, stamp)
-    while here <= rank:
-        rank -= here
+    count = count_equal(stamps, 0, stamp)
+    while count <= rank:
+        rank -= count
         start += LANES
-        here = count_equal(stamps, start, stamp)
+        count = count_equal(stamps, start, stamp)
     for row in range(start, start + LANES):
         if rows[row] == stamp:
             if rank == 0:
@@ -271,128 +271,128 @@ def _stamped(stamps, stamp, rank):
 # -- Updates -------------------------------------------------------------------------
 
 
-@borrowing_kernel
-def _enter(blocks, slot, node, leaves, pair):
+@no_refcount_kernel
+def _insert(blocks, slot, node, leaves, fused):
     """Store a node in a slot, and widen the block's bounds to include it."""
     b = slot // SIZE
     blocks.node[slot] = node
     blocks.slot[node] = slot
-    blocks.lowest[b] = min(blocks.lowest[b], node)
-    for r in range(blocks.free.shape[0]):
-        can, holds = leaves.allocatable[node, r], leaves.requested[node, r]
-        blocks.allocatable[r, slot], blocks.requested[r, slot] = can, holds
-        blocks.free[r, b] = max(blocks.free[r, b], can - holds)
-    has, holds = leaves.allocatable[node], leaves.requested[node]
-    if pair.least and are_whole(has, holds, pair, leaves.points):
-        enter_whole(has, holds, pair, blocks.left, blocks.part, blocks.raised, slot)
+    blocks.lowest_row[b] = min(blocks.lowest_row[b], node)
+    for r in range(blocks.max_free.shape[0]):
+        capacity, requested = leaves.allocatable[node, r], leaves.requested[node, r]
+        blocks.allocatable[r, slot], blocks.requested[r, slot] = capacity, requested
+        blocks.max_free[r, b] = max(blocks.max_free[r, b], capacity - requested)
+    allocatable, requested = leaves.allocatable[node], leaves.requested[node]
+    if fused.least_allocated and is_fixed_point_exact(allocatable, requested, fused, leaves.fixed_point):
+        store_slot(allocatable, requested, fused, blocks.slot_free, blocks.scale, blocks.bias_diff, slot)
     else:
-        blocks.whole[b] = False
-    part0, full0 = _full(leaves, node, pair.first)
-    part1, full1 = _full(leaves, node, pair.second)
-    blocks.inverse[0, slot], blocks.inverse[1, slot] = part0, part1
-    blocks.most[0, b], blocks.most[1, b] = max(blocks.most[0, b], part0), max(blocks.most[1, b], part1)
-    blocks.least[0, b], blocks.least[1, b] = min(blocks.least[0, b], part0), min(blocks.least[1, b], part1)
-    weight0 = pair.weight[1] if part0 > 0.0 else 0.0
-    weight1 = pair.weight[2] if part1 > 0.0 else 0.0
+        blocks.fixed_point_exact[b] = False
+    inverse0, fraction0 = _requested_fraction(leaves, node, fused.first)
+    inverse1, fraction1 = _requested_fraction(leaves, node, fused.second)
+    blocks.inverse[0, slot], blocks.inverse[1, slot] = inverse0, inverse1
+    blocks.max_inverse[0, b], blocks.max_inverse[1, b] = max(blocks.max_inverse[0, b], inverse0), max(blocks.max_inverse[1, b], inverse1)
+    blocks.min_inverse[0, b], blocks.min_inverse[1, b] = min(blocks.min_inverse[0, b], inverse0), min(blocks.min_inverse[1, b], inverse1)
+    weight0 = fused.weight[1] if inverse0 > 0.0 else 0.0
+    weight1 = fused.weight[2] if inverse1 > 0.0 else 0.0
     weights = weight0 + weight1 if weight0 + weight1 > 0.0 else 1.0
     # These are equal for all nodes of a group.
     blocks.share[0, b], blocks.share[1, b] = weight0 / weights, weight1 / weights
-    blocks.half[b] = 0.5 if (part0 > 0.0) & (part1 > 0.0) else 0.0
-    mean = (weight0 * full0 + weight1 * full1) / weights
-    blocks.emptiest[b], blocks.fullest[b] = min(blocks.emptiest[b], mean), max(blocks.fullest[b], mean)
-    blocks.low[b], blocks.high[b] = min(blocks.low[b], full0 - full1), max(blocks.high[b], full0 - full1)
+    blocks.half[b] = 0.5 if (inverse0 > 0.0) & (inverse1 > 0.0) else 0.0
+    mean = (weight0 * fraction0 + weight1 * fraction1) / weights
+    blocks.min_mean[b], blocks.max_mean[b] = min(blocks.min_mean[b], mean), max(blocks.max_mean[b], mean)
+    blocks.min_tilt[b], blocks.max_tilt[b] = min(blocks.min_tilt[b], fraction0 - fraction1), max(blocks.max_tilt[b], fraction0 - fraction1)
 
 
-@borrowing_kernel
-def _leave(blocks, slot):
+@no_refcount_kernel
+def _clear_slot(blocks, slot):
     blocks.node[slot] = -1
-    blocks.left[0, slot], blocks.part[0, slot] = -np.inf, 1.0
+    blocks.slot_free[0, slot], blocks.scale[0, slot] = -np.inf, 1.0
 
 
-@borrowing_kernel
-def _full(leaves, node, r):
+@no_refcount_kernel
+def _requested_fraction(leaves, node, r):
     """Return 1 / allocatable and the requested fraction, capped at 1. Both are 0 if the node lacks the resource."""
-    can = leaves.allocatable[node, r]
-    part = 1.0 / can if can > 0.0 else 0.0
-    return part, min(leaves.requested[node, r] * part, 1.0)
+    capacity = leaves.allocatable[node, r]
+    inverse = 1.0 / capacity if capacity > 0.0 else 0.0
+    return inverse, min(leaves.requested[node, r] * inverse, 1.0)
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _next_block(blocks, group, kind, bonus):
     """Start an empty block, and return its first slot."""
-    b = blocks.made[0]
-    blocks.made[0] += 1
-    blocks.owner[b], blocks.kind[b], blocks.bonus[b], blocks.lowest[b] = group, kind, bonus, 2**31 - 1
-    blocks.free[:, b] = -np.inf
-    blocks.most[:, b], blocks.least[:, b] = 0.0, np.inf
-    blocks.emptiest[b], blocks.fullest[b] = np.inf, -np.inf
-    blocks.low[b], blocks.high[b] = np.inf, -np.inf
-    blocks.whole[b] = True
+    b = blocks.counters[0]
+    blocks.counters[0] += 1
+    blocks.block_group[b], blocks.kind[b], blocks.bonus[b], blocks.lowest_row[b] = group, kind, bonus, 2**31 - 1
+    blocks.max_free[:, b] = -np.inf
+    blocks.max_inverse[:, b], blocks.min_inverse[:, b] = 0.0, np.inf
+    blocks.min_mean[b], blocks.max_mean[b] = np.inf, -np.inf
+    blocks.min_tilt[b], blocks.max_tilt[b] = np.inf, -np.inf
+    blocks.fixed_point_exact[b] = True
     for slot in range(b * SIZE, (b + 1) * SIZE):
-        _leave(blocks, slot)
+        _clear_slot(blocks, slot)
     return b * SIZE
 
 
-@borrowing_kernel
-def move_node(blocks, node, leaves, pair):
+@no_refcount_kernel
+def move_node(blocks, node, leaves, fused):
     """Update a node from `leaves`. Return False, and change nothing, if the overflow blocks are full."""
     old = blocks.slot[node]
     slot = np.int64(old)
     group = blocks.group[node]
-    if old < blocks.made[1] * SIZE or blocks.owner[old // SIZE] != group:
-        fallen = leaves.requested[node, pair.first] < blocks.requested[pair.first, old]
-        where = _FALLEN if fallen else _RISEN
-        slot = blocks.open[where, group]
+    if old < blocks.counters[1] * SIZE or blocks.block_group[old // SIZE] != group:
+        fallen = leaves.requested[node, fused.first] < blocks.requested[fused.first, old]
+        direction = _FALLEN if fallen else _RISEN
+        slot = blocks.next_slot[direction, group]
         if slot < 0 or slot % SIZE == 0:
-            if blocks.made[0] == blocks.bound.shape[0]:
+            if blocks.counters[0] == blocks.bound.shape[0]:
                 return False
             slot = _next_block(blocks, group, leaves.kind[node], leaves.bonus[node])
-        blocks.open[where, group] = slot + 1
-        _leave(blocks, old)
-    _enter(blocks, slot, node, leaves, pair)
+        blocks.next_slot[direction, group] = slot + 1
+        _clear_slot(blocks, old)
+    _insert(blocks, slot, node, leaves, fused)
     return True
 
 
 @kernel
-def fill_blocks(blocks, leaves, pair):
+def fill_blocks(blocks, leaves, fused):
     """Rebuild all blocks, ordering nodes by group, then by utilization, then by imbalance."""
     nodes = blocks.slot.shape[0]
     sums, tilts = np.empty(nodes), np.empty(nodes)
     for node in range(nodes):
-        full0, full1 = _full(leaves, node, pair.first)[1], _full(leaves, node, pair.second)[1]
-        sums[node], tilts[node] = full0 + full1, full0 - full1
-    order, first = _counted(blocks.group, blocks.open.shape[1], np.arange(nodes))
-    blocks.made[0] = 0
-    for group in range(blocks.open.shape[1]):
-        blocks.open[:, group] = -1
+        fraction0, fraction1 = _requested_fraction(leaves, node, fused.first)[1], _requested_fraction(leaves, node, fused.second)[1]
+        sums[node], tilts[node] = fraction0 + fraction1, fraction0 - fraction1
+    order, first = _counting_sort(blocks.group, blocks.next_slot.shape[1], np.arange(nodes))
+    blocks.counters[0] = 0
+    for group in range(blocks.next_slot.shape[1]):
+        blocks.next_slot[:, group] = -1
         members = order[first[group] : first[group + 1]]
         slot = 0
-        for node in _ordered(members, sums, tilts):
+        for node in _tile_order(members, sums, tilts):
             if slot % SIZE == 0:
                 slot = _next_block(blocks, group, leaves.kind[node], leaves.bonus[node])
-            _enter(blocks, slot, node, leaves, pair)
+            _insert(blocks, slot, node, leaves, fused)
             slot += 1
-    blocks.made[1] = blocks.made[0]
+    blocks.counters[1] = blocks.counters[0]
 
 
 @kernel
-def _ordered(members, sums, tilts):
+def _tile_order(members, sums, tilts):
     """Order nodes into about sqrt(blocks) bands by the sum of their fractions, and each band by tilt."""
     count = members.shape[0]
-    by_sum = _counted(_binned(members, sums), _BINS, members)[0]
-    strips = max(int(np.sqrt(count / SIZE)), 1)
-    each = max((-(-count // strips) + SIZE - 1) // SIZE, 1) * SIZE
-    for start in range(0, count, each):
-        strip = by_sum[start : start + each]
-        ordered = _counted(_binned(strip, tilts), _BINS, strip)[0]
+    by_sum = _counting_sort(_quantize(members, sums), _BINS, members)[0]
+    bands = max(int(np.sqrt(count / SIZE)), 1)
+    band_size = max((-(-count // bands) + SIZE - 1) // SIZE, 1) * SIZE
+    for start in range(0, count, band_size):
+        band = by_sum[start : start + band_size]
+        ordered = _counting_sort(_quantize(band, tilts), _BINS, band)[0]
         # For a slice assignment, Numba also compiles the shape mismatch message, which takes 4 seconds.
-        for i in range(strip.shape[0]):
-            strip[i] = ordered[i]
+        for i in range(band.shape[0]):
+            band[i] = ordered[i]
     return by_sum
 
 
 @kernel
-def _binned(members, values):
+def _quantize(members, values):
     """Return int32[M]: each member's value, quantized to 1,024 bins between the minimum and the maximum."""
     low, high = np.inf, -np.inf
     for node in members:
@@ -405,15 +405,15 @@ def _binned(members, values):
 
 
 @kernel
-def _counted(keys, count, values):
+def _counting_sort(keys, count, values):
     """Stably sort `values` by their keys 0..count-1. Also return the start offset of each key."""
     first = np.zeros(count + 1, np.int64)
     for key in keys:
         first[key + 1] += 1
     for key in range(count):
         first[key + 1] += first[key]
-    place, ordered = first.copy(), np.empty_like(values)
+    cursor, ordered = first.copy(), np.empty_like(values)
     for i in range(keys.shape[0]):
-        ordered[place[keys[i]]] = values[i]
-        place[keys[i]] += 1
+        ordered[cursor[keys[i]]] = values[i]
+        cursor[keys[i]] += 1
     return ordered, first

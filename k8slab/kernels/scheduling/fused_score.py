@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Floats
 
 
-class Pair(NamedTuple):
+class FusedScorer(NamedTuple):
     """The weighted sum of an allocation score and a balance score, over two resources that apply to every pod.
 
     first, second   : the resource rows
@@ -24,12 +24,12 @@ class Pair(NamedTuple):
 
     first: int
     second: int
-    least: bool
+    least_allocated: bool
     weight: Floats
 
 
-@borrowing_kernel
-def score_by_pair(has, holds, request, extra, pair, points):
+@no_refcount_kernel
+def score_fused(allocatable, requested, request, bonus, fused, encoded):
     """Fill `encoded`, int32[C], with 1 + the node's score for each class, without checking the fit.
 
     allocatable : float64[R]  of the node; below 2**40
@@ -41,27 +41,27 @@ def score_by_pair(has, holds, request, extra, pair, points):
     quotient is at least 1 / (2 * capacity) away from an integer, and the rounding error of the product is a thousandth
     of that. The balance fractions use true division, because they must round as in kube-scheduler.
     """
-    can0, can1, held0, held1 = has[pair.first], has[pair.second], holds[pair.first], holds[pair.second]
-    ask0, ask1 = request[pair.first], request[pair.second]
-    weight0 = pair.weight[1] if can0 > 0.0 else 0.0
-    weight1 = pair.weight[2] if can1 > 0.0 else 0.0
-    part = 1.0 / (weight0 + weight1) if weight0 + weight1 > 0.0 else 1.0
-    part0, part1 = 1.0 / can0 if can0 > 0.0 else 0.0, 1.0 / can1 if can1 > 0.0 else 0.0
-    whole0, whole1 = can0 if can0 > 0.0 else 1.0, can1 if can1 > 0.0 else 1.0
+    cap0, cap1, held0, held1 = allocatable[fused.first], allocatable[fused.second], requested[fused.first], requested[fused.second]
+    request0, request1 = request[fused.first], request[fused.second]
+    weight0 = fused.weight[1] if cap0 > 0.0 else 0.0
+    weight1 = fused.weight[2] if cap1 > 0.0 else 0.0
+    inverse_weight = 1.0 / (weight0 + weight1) if weight0 + weight1 > 0.0 else 1.0
+    inverse0, inverse1 = 1.0 / cap0 if cap0 > 0.0 else 0.0, 1.0 / cap1 if cap1 > 0.0 else 0.0
+    divisor0, divisor1 = cap0 if cap0 > 0.0 else 1.0, cap1 if cap1 > 0.0 else 1.0
     # With fewer than two resources the deviation is 0.
-    half = 0.5 if (can0 > 0.0) & (can1 > 0.0) else 0.0
-    start0, start1, sign = (can0, can1, -1.0) if pair.least else (0.0, 0.0, 1.0)
-    of_use, of_balance = pair.weight[0], pair.weight[3]
-    for c in range(points.shape[0]):
-        used0, used1 = held0 + ask0[c], held1 + ask1[c]
-        share0, share1 = start0 + sign * used0, start1 + sign * used1
-        share0, share1 = share0 if share0 > 0.0 else 0.0, share1 if share1 > 0.0 else 0.0
-        share0, share1 = share0 if share0 < can0 else can0, share1 if share1 < can1 else can1
-        score0 = np.floor((100.0 * share0 + 0.5) * part0)
-        score1 = np.floor((100.0 * share1 + 0.5) * part1)
-        use = np.floor((weight0 * score0 + weight1 * score1 + 0.5) * part)
-        full0, full1 = used0 / whole0, used1 / whole1
-        full0, full1 = full0 if full0 < 1.0 else 1.0, full1 if full1 < 1.0 else 1.0
-        balance = np.floor((1.0 - np.abs(full1 - full0) * half) * 100.0)
-        balance = balance if ask0[c] + ask1[c] > 0.0 else 0.0
-        points[c] = np.int32(of_use * use + of_balance * balance + extra) + 1
+    half = 0.5 if (cap0 > 0.0) & (cap1 > 0.0) else 0.0
+    start0, start1, sign = (cap0, cap1, -1.0) if fused.least_allocated else (0.0, 0.0, 1.0)
+    allocation_weight, balance_weight = fused.weight[0], fused.weight[3]
+    for c in range(encoded.shape[0]):
+        used0, used1 = held0 + request0[c], held1 + request1[c]
+        amount0, amount1 = start0 + sign * used0, start1 + sign * used1
+        amount0, amount1 = amount0 if amount0 > 0.0 else 0.0, amount1 if amount1 > 0.0 else 0.0
+        amount0, amount1 = amount0 if amount0 < cap0 else cap0, amount1 if amount1 < cap1 else cap1
+        score0 = np.floor((100.0 * amount0 + 0.5) * inverse0)
+        score1 = np.floor((100.0 * amount1 + 0.5) * inverse1)
+        allocation = np.floor((weight0 * score0 + weight1 * score1 + 0.5) * inverse_weight)
+        fraction0, fraction1 = used0 / divisor0, used1 / divisor1
+        fraction0, fraction1 = fraction0 if fraction0 < 1.0 else 1.0, fraction1 if fraction1 < 1.0 else 1.0
+        balance = np.floor((1.0 - np.abs(fraction1 - fraction0) * half) * 100.0)
+        balance = balance if request0[c] + request1[c] > 0.0 else 0.0
+        encoded[c] = np.int32(allocation_weight * allocation + balance_weight * balance + bonus) + 1

@@ -27,17 +27,17 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel as kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel as kernel
 from k8slab.kernels.arrays import Ints
 
 WHOLE = 1000  # milli-GPU per device
-NEAR = 1e-6  # rounding in the sums changes a score by less than 1e-10
+TOLERANCE = 1e-6  # rounding in the sums changes a score by less than 1e-10
 
 RANDOM, DOT_PRODUCT, CLUSTERING, PACKING, BEST_FIT, FGD = range(6)
 CLASSES = ("q1_lack_both", "q2_lack_gpu", "q3_satisfied", "q4_lack_cpu", "xl_satisfied", "xr_lack_cpu", "no_access")
 
 
-class Nodes(NamedTuple):
+class GpuNodes(NamedTuple):
     """The free resources of N nodes with at most D devices each.
 
     cpu, memory   : int64[N]         free millicores and bytes
@@ -58,10 +58,10 @@ class Nodes(NamedTuple):
     idle: Ints
     whole: Ints
     tags: Ints
-    kinds: Ints
+    distinct_tags: Ints
 
 
-class Shapes(NamedTuple):
+class PodShapes(NamedTuple):
     """The requests of S pod shapes, excluding memory. G GPU models.
 
     cpu     : int64[S]    millicores
@@ -76,7 +76,7 @@ class Shapes(NamedTuple):
     accepts: npt.NDArray[np.bool_]
 
 
-class Typical(NamedTuple):
+class TypicalPods(NamedTuple):
     """The T weighted pod shapes against which fragmentation is measured. See the module docstring.
 
     shapes    : their requests
@@ -89,7 +89,7 @@ class Typical(NamedTuple):
     several   : int64[G, C + 1, D + 1]  B, by model, CPU step and number of idle devices
     """
 
-    shapes: Shapes
+    shapes: PodShapes
     weight: npt.NDArray[np.float64]
     number: Ints
     total: int
@@ -99,14 +99,14 @@ class Typical(NamedTuple):
     several: Ints
 
 
-class Largest(NamedTuple):
+class LargestNode(NamedTuple):
     """The millicores and total milli-GPU that scores are normalized by. No node may be larger."""
 
     cpu: int
     milli: int
 
 
-class Placed(NamedTuple):
+class GpuPlacement(NamedTuple):
     """The result of placing P pods.
 
     node       : int64[P]  the node row, or -1 if the pod is unschedulable
@@ -119,7 +119,7 @@ class Placed(NamedTuple):
     fragmented: Ints
 
 
-class Scratch(NamedTuple):
+class GpuScratch(NamedTuple):
     """Scratch buffers and the score cache.
 
     milli   : int64[D]     one node's free milli-GPU in a trial placement
@@ -140,24 +140,24 @@ class Scratch(NamedTuple):
     last: Ints
 
 
-def idle_nodes(cpu: Ints, memory: Ints, devices: Ints, model: Ints, most: int) -> Nodes:
+def idle_nodes(cpu: Ints, memory: Ints, devices: Ints, model: Ints, max_devices: int) -> GpuNodes:
     """Return nodes with all devices free. cpu, memory, devices, model : int64[N]; max_devices : D >= 1"""
-    milli = np.where(np.arange(most) < devices[:, None], WHOLE, 0).astype(np.int64)
-    tags = np.zeros((len(devices), most + 1), dtype=np.int64)
-    kinds = np.zeros(len(devices), dtype=np.int64)
-    return Nodes(cpu, memory, milli, devices, model, milli.sum(axis=1), devices.copy(), tags, kinds)
+    milli = np.where(np.arange(max_devices) < devices[:, None], WHOLE, 0).astype(np.int64)
+    tags = np.zeros((len(devices), max_devices + 1), dtype=np.int64)
+    distinct_tags = np.zeros(len(devices), dtype=np.int64)
+    return GpuNodes(cpu, memory, milli, devices, model, milli.sum(axis=1), devices.copy(), tags, distinct_tags)
 
 
-def scratch_for(nodes: Nodes, shapes: Shapes, pods: int) -> Scratch:
+def scratch_for(nodes: GpuNodes, shapes: PodShapes, pods: int) -> GpuScratch:
     """Allocate the buffers for placing `pods` pods."""
-    count, most = nodes.milli.shape
-    kinds = len(shapes.cpu)
-    return Scratch(
-        np.zeros(most, dtype=np.int64),
+    count, max_devices = nodes.milli.shape
+    shape_count = len(shapes.cpu)
+    return GpuScratch(
+        np.zeros(max_devices, dtype=np.int64),
         np.zeros(len(CLASSES)),
         np.zeros(count, dtype=np.int64),
-        np.full((kinds, count), -1, dtype=np.int32),
-        np.full(kinds, -1, dtype=np.int64),
+        np.full((shape_count, count), -1, dtype=np.int32),
+        np.full(shape_count, -1, dtype=np.int64),
         np.zeros(pods, dtype=np.int64),
         np.full(count, -1, dtype=np.int64),
     )
@@ -183,9 +183,9 @@ def fragment(cpu, milli, devices, model, typical, classes):
         idle += milli[j]
     for t in range(typical.weight.shape[0]):
         weight = typical.weight[t]
-        want = typical.shapes.milli[t]
+        request = typical.shapes.milli[t]
         enough_cpu = cpu >= typical.shapes.cpu[t]
-        if want == 0:
+        if request == 0:
             classes[4 if enough_cpu else 5] += weight * idle
         elif not typical.shapes.accepts[t, model]:
             classes[6] += weight * idle
@@ -193,7 +193,7 @@ def fragment(cpu, milli, devices, model, typical, classes):
             fitting = 0
             too_full = 0
             for j in range(devices):
-                if milli[j] >= want:
+                if milli[j] >= request:
                     fitting += 1
                 else:
                     too_full += milli[j]
@@ -211,7 +211,7 @@ def fragment(cpu, milli, devices, model, typical, classes):
 
 
 @kernel
-def _steps(values, amount):
+def _count_at_most(values, amount):
     """Return how many of the ascending `values` are at most `amount`."""
     low, high = 0, values.shape[0]
     while low < high:
@@ -224,33 +224,33 @@ def _steps(values, amount):
 
 
 @kernel
-def _of_use(nodes, i, step, typical):
+def _usable_milli(nodes, i, step, typical):
     """Return the usable milli-GPU * W of node i at CPU step `step`: W * R minus the fragmentation."""
     model = nodes.model[i]
-    useful = 0
+    usable = 0
     for j in range(nodes.devices[i]):
         free = nodes.milli[i, j]
-        useful += free * typical.single[model, step, typical.step[free]]
+        usable += free * typical.single[model, step, typical.step[free]]
     whole = nodes.whole[i]
-    return useful + WHOLE * whole * typical.several[model, step, whole]
+    return usable + WHOLE * whole * typical.several[model, step, whole]
 
 
 @kernel
 def fragment_exactly(nodes, i, typical):
     """Return the fragmentation of node i as an integer, in milli-GPU * W."""
-    step = _steps(typical.cpu_steps, nodes.cpu[i])
-    return typical.total * nodes.idle[i] - _of_use(nodes, i, step, typical)
+    step = _count_at_most(typical.cpu_steps, nodes.cpu[i])
+    return typical.total * nodes.idle[i] - _usable_milli(nodes, i, step, typical)
 
 
 # -- Device selection -------------------------------------------------------------
 
 
 @kernel
-def fullest_device(nodes, i, want):
+def fullest_device(nodes, i, request):
     """Return the first of the fullest devices of node i that have `request` milli-GPU free, or -1."""
     best = -1
     for j in range(nodes.devices[i]):
-        if nodes.milli[i, j] >= want and (best < 0 or nodes.milli[i, j] < nodes.milli[i, best]):
+        if nodes.milli[i, j] >= request and (best < 0 or nodes.milli[i, j] < nodes.milli[i, best]):
             best = j
     return best
 
@@ -298,8 +298,8 @@ def dot_product(free_cpu, free_milli, cpu, milli, largest):
 @kernel
 def best_fit(free_cpu, free_milli, cpu, milli, largest):
     """Score 0..100: higher for less remaining capacity, relative to `largest`. Rescaling keeps the best node."""
-    left = ((free_cpu - cpu) / largest.cpu) * 0.5 + ((free_milli - milli) / largest.milli) * 0.5
-    return int((1.0 - left) * 100.0)
+    remaining = ((free_cpu - cpu) / largest.cpu) * 0.5 + ((free_milli - milli) / largest.milli) * 0.5
+    return int((1.0 - remaining) * 100.0)
 
 
 @kernel
@@ -309,8 +309,8 @@ def gpu_clustering(nodes, i, milli, count, largest):
         return 0
     full = 25 * (largest.milli - nodes.idle[i]) // largest.milli
     if nodes.tags[i, count if milli == WHOLE else 0] > 0:
-        return full + (75 if nodes.kinds[i] == 1 else 50)
-    return full + (25 if nodes.kinds[i] == 0 else 0)
+        return full + (75 if nodes.distinct_tags[i] == 1 else 50)
+    return full + (25 if nodes.distinct_tags[i] == 0 else 0)
 
 
 @kernel
@@ -324,10 +324,10 @@ def gpu_packing(nodes, i, milli, count):
     if milli == WHOLE:
         return max(50 - count, 33)
     # Only the device's free milli-GPU matters, and the fullest device comes first in ascending order.
-    left = nodes.milli[i, fullest_device(nodes, i, milli)]
-    if left == WHOLE:
+    remaining = nodes.milli[i, fullest_device(nodes, i, milli)]
+    if remaining == WHOLE:
         return 49
-    return max(100 - (left * 100 // 1000) // 10, 50)
+    return max(100 - (remaining * 100 // 1000) // 10, 50)
 
 
 @kernel
@@ -337,20 +337,20 @@ def _sigmoid_score(gain):
 
 
 @kernel
-def _fgd_in_full(nodes, i, shapes, s, device, typical, scratch):
+def _fgd_floating_point(nodes, i, shapes, s, device, typical, scratch):
     """Return the FGD score from the floating-point sums. device : -1 for the first idle devices"""
     devices, model = nodes.devices[i], nodes.model[i]
     milli = scratch.milli
-    left = shapes.devices[s] if device < 0 else 0
+    remaining = shapes.devices[s] if device < 0 else 0
     for j in range(devices):
         milli[j] = nodes.milli[i, j]
     before = fragment(nodes.cpu[i], milli, devices, model, typical, scratch.classes)
     if device >= 0:
         milli[device] -= shapes.milli[s]
     for j in range(devices):
-        if left > 0 and milli[j] == WHOLE:
+        if remaining > 0 and milli[j] == WHOLE:
             milli[j] = 0
-            left -= 1
+            remaining -= 1
     after = fragment(nodes.cpu[i] - shapes.cpu[s], milli, devices, model, typical, scratch.classes)
     return int(_sigmoid_score((before - after) / 1000.0))
 
@@ -359,8 +359,8 @@ def _fgd_in_full(nodes, i, shapes, s, device, typical, scratch):
 def _fgd_score(gain, nodes, i, shapes, s, device, typical, scratch):
     """Return the score 0..100 for an exact gain (milli-GPU * W), using floating point where rounding matters."""
     score = _sigmoid_score(gain / (1000.0 * typical.total))
-    if abs(score - np.rint(score)) < NEAR:
-        return _fgd_in_full(nodes, i, shapes, s, device, typical, scratch)
+    if abs(score - np.rint(score)) < TOLERANCE:
+        return _fgd_floating_point(nodes, i, shapes, s, device, typical, scratch)
     return int(score)
 
 
@@ -373,27 +373,27 @@ def fgd(nodes, i, before, shapes, s, typical, scratch):
     Fragmentation gradient descent (section 4.2 of the paper) prefers the smallest increase in fragmentation. A pod that
     shares a device gets the first of the best-scoring devices.
     """
-    step = _steps(typical.cpu_steps, nodes.cpu[i] - shapes.cpu[s])
-    useful = _of_use(nodes, i, step, typical)
-    model, whole, want = nodes.model[i], nodes.whole[i], shapes.milli[s]
+    step = _count_at_most(typical.cpu_steps, nodes.cpu[i] - shapes.cpu[s])
+    usable = _usable_milli(nodes, i, step, typical)
+    model, whole, request = nodes.model[i], nodes.whole[i], shapes.milli[s]
     full_before = WHOLE * whole * typical.several[model, step, whole]
-    if want == 0 or want == WHOLE:
+    if request == 0 or request == WHOLE:
         count = shapes.devices[s]
         rest = whole - count
-        useful -= WHOLE * count * typical.single[model, step, typical.step[WHOLE]]
-        useful += WHOLE * rest * typical.several[model, step, rest] - full_before
-        gain = before - (typical.total * (nodes.idle[i] - WHOLE * count) - useful)
+        usable -= WHOLE * count * typical.single[model, step, typical.step[WHOLE]]
+        usable += WHOLE * rest * typical.several[model, step, rest] - full_before
+        gain = before - (typical.total * (nodes.idle[i] - WHOLE * count) - usable)
         return _fgd_score(gain, nodes, i, shapes, s, -1, typical, scratch), -1
     best, device = -1, -1
     for j in range(nodes.devices[i]):
         free = nodes.milli[i, j]
-        if free >= want and not _stands_before(nodes, i, j):
-            rest = free - want
-            after = useful - free * typical.single[model, step, typical.step[free]]
+        if free >= request and not _is_duplicate_device(nodes, i, j):
+            rest = free - request
+            after = usable - free * typical.single[model, step, typical.step[free]]
             after += rest * typical.single[model, step, typical.step[rest]]
             if free == WHOLE:
                 after += WHOLE * (whole - 1) * typical.several[model, step, whole - 1] - full_before
-            gain = before - (typical.total * (nodes.idle[i] - want) - after)
+            gain = before - (typical.total * (nodes.idle[i] - request) - after)
             score = _fgd_score(gain, nodes, i, shapes, s, j, typical, scratch)
             if score > best:
                 best, device = score, j
@@ -401,7 +401,7 @@ def fgd(nodes, i, before, shapes, s, typical, scratch):
 
 
 @kernel
-def _stands_before(nodes, i, j):
+def _is_duplicate_device(nodes, i, j):
     """Return whether an earlier device of node i has the same free amount, and thus the same score."""
     other = 0
     while nodes.milli[i, other] != nodes.milli[i, j]:
@@ -429,7 +429,7 @@ def score_node(policy, nodes, i, before, shapes, s, typical, largest, scratch):
 
 
 @kernel
-def judge_nodes(policy, nodes, shapes, s, typical, largest, scratch, free, score):
+def evaluate_nodes(policy, nodes, shapes, s, typical, largest, scratch, free, score):
     """Evaluate all nodes for a pod of shape s. `scratch.before` must hold every node's fragmentation.
 
     free  : bool[N]   output: whether the node has free devices for the pod
@@ -444,7 +444,7 @@ def judge_nodes(policy, nodes, shapes, s, typical, largest, scratch, free, score
 
 
 @kernel
-def _best(keys, free_memory, memory):
+def _best_node(keys, free_memory, memory):
     """Return the node with the highest key among those with enough memory, or -1. keys : int32[N]"""
     highest = np.int32(-1)
     for i in range(keys.shape[0]):
@@ -465,7 +465,7 @@ def _best(keys, free_memory, memory):
 @kernel
 def _go_intn(words, cursors, n):
     """Go's rand.Intn, equal to GoRandom.intn. Advances words, uint64[607], and cursors, int64[2]."""
-    most = (1 << 31) - 1 - (1 << 31) % n
+    limit = (1 << 31) - 1 - (1 << 31) % n
     while True:
         for cursor in range(2):
             cursors[cursor] = cursors[cursor] - 1 if cursors[cursor] > 0 else words.shape[0] - 1
@@ -473,33 +473,33 @@ def _go_intn(words, cursors, n):
         drawn = np.int64((words[cursors[1]] >> np.uint64(32)) & np.uint64(0x7FFFFFFF))
         if n & (n - 1) == 0:
             return drawn & (n - 1)
-        if drawn <= most:
+        if drawn <= limit:
             return drawn % n
 
 
 @kernel
-def _any(keys, free_memory, memory, words, cursors):
+def _random_node(keys, free_memory, memory, words, cursors):
     """Return a uniformly random feasible node, or -1."""
     feasible = 0
     for i in range(keys.shape[0]):
         feasible += keys[i] >= 0 and free_memory[i] >= memory
     if feasible == 0:
         return -1
-    left = _go_intn(words, cursors, feasible) if feasible > 1 else 0
+    remaining = _go_intn(words, cursors, feasible) if feasible > 1 else 0
     for i in range(keys.shape[0]):
         if keys[i] >= 0 and free_memory[i] >= memory:
-            if left == 0:
+            if remaining == 0:
                 return i
-            left -= 1
+            remaining -= 1
     return -1
 
 
 @kernel
-def _any_device(nodes, i, want, words, cursors):
+def _random_device(nodes, i, request, words, cursors):
     """Return a uniformly random device of node i with `request` milli-GPU free, by reservoir sampling."""
     device, seen = -1, 0
     for j in range(nodes.devices[i]):
-        if nodes.milli[i, j] >= want:
+        if nodes.milli[i, j] >= request:
             seen += 1
             if _go_intn(words, cursors, seen) == 0:
                 device = j
@@ -509,33 +509,33 @@ def _any_device(nodes, i, want, words, cursors):
 @kernel
 def choose_devices(policy, nodes, i, before, shapes, s, typical, scratch, words, cursors):
     """Return a bit mask of the devices of node i to allocate to a pod of shape s; 0 if it requests none."""
-    want = shapes.milli[s]
-    if want == 0:
+    request = shapes.milli[s]
+    if request == 0:
         return 0
-    if want == WHOLE:
+    if request == WHOLE:
         return first_whole_devices(nodes, i, shapes.devices[s])
     if policy == FGD:
         return 1 << fgd(nodes, i, before, shapes, s, typical, scratch)[1]
     if policy == RANDOM:
-        return 1 << _any_device(nodes, i, want, words, cursors)
-    return 1 << fullest_device(nodes, i, want)
+        return 1 << _random_device(nodes, i, request, words, cursors)
+    return 1 << fullest_device(nodes, i, request)
 
 
 @kernel
-def take(nodes, i, shapes, s, memory, devices):
+def allocate_pod(nodes, i, shapes, s, memory, devices):
     """Allocate CPU, memory and the `devices` (a bit mask) of node i to a pod of shape s."""
     nodes.cpu[i] -= shapes.cpu[s]
     nodes.memory[i] -= memory
     if devices == 0:
         return
-    want = shapes.milli[s]
+    request = shapes.milli[s]
     for j in range(nodes.devices[i]):
         if (devices >> j) & 1:
             nodes.whole[i] -= nodes.milli[i, j] == WHOLE
-            nodes.milli[i, j] -= want
-            nodes.idle[i] -= want
-    tag = shapes.devices[s] if want == WHOLE else 0
-    nodes.kinds[i] += nodes.tags[i, tag] == 0
+            nodes.milli[i, j] -= request
+            nodes.idle[i] -= request
+    tag = shapes.devices[s] if request == WHOLE else 0
+    nodes.distinct_tags[i] += nodes.tags[i, tag] == 0
     nodes.tags[i, tag] += 1
 
 
@@ -557,17 +557,17 @@ def place(policy, nodes, shapes, pod_shape, pod_memory, typical, largest, scratc
         total += scratch.before[i]
     for p in range(pod_shape.shape[0]):
         s = pod_shape[p]
-        _catch_up(policy, nodes, shapes, s, typical, largest, scratch, changes)
+        _refresh_keys(policy, nodes, shapes, s, typical, largest, scratch, changes)
         if policy == RANDOM:
-            i = _any(scratch.keys[s], nodes.memory, pod_memory[p], words, cursors)
+            i = _random_node(scratch.keys[s], nodes.memory, pod_memory[p], words, cursors)
         else:
-            i = _best(scratch.keys[s], nodes.memory, pod_memory[p])
+            i = _best_node(scratch.keys[s], nodes.memory, pod_memory[p])
         placed.node[p] = i
         placed.devices[p] = 0
         if i >= 0:
             before = scratch.before[i]
             devices = choose_devices(policy, nodes, i, before, shapes, s, typical, scratch, words, cursors)
-            take(nodes, i, shapes, s, pod_memory[p], devices)
+            allocate_pod(nodes, i, shapes, s, pod_memory[p], devices)
             placed.devices[p] = devices
             scratch.before[i] = fragment_exactly(nodes, i, typical)
             total += scratch.before[i] - before
@@ -578,13 +578,13 @@ def place(policy, nodes, shapes, pod_shape, pod_memory, typical, largest, scratc
 
 
 @kernel
-def _catch_up(policy, nodes, shapes, s, typical, largest, scratch, changes):
+def _refresh_keys(policy, nodes, shapes, s, typical, largest, scratch, changes):
     """Rescore the nodes that changed since shape s was last used, or all nodes on its first use."""
     count = nodes.cpu.shape[0]
-    known = scratch.seen[s]
-    for e in range(count if known < 0 else changes - known):
-        i = e if known < 0 else scratch.journal[known + e]
-        if known < 0 or scratch.last[i] == known + e:
+    seen = scratch.seen[s]
+    for e in range(count if seen < 0 else changes - seen):
+        i = e if seen < 0 else scratch.journal[seen + e]
+        if seen < 0 or scratch.last[i] == seen + e:
             score = score_node(policy, nodes, i, scratch.before[i], shapes, s, typical, largest, scratch)
             scratch.keys[s, i] = -1 if score < 0 else score * count + count - 1 - i
     scratch.seen[s] = changes

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
 
 
@@ -31,22 +31,22 @@ class Gpus(NamedTuple):
     free: Ints
     size: Ints
     limit: Floats
-    want: Floats
+    request: Floats
     held: Ints
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def request_limit(free: Ints, size: int) -> float:
     """Return the largest request that fits a node. free : int64[D]"""
-    idle, most = 0, 0
+    idle, max_free = 0, 0
     for device in range(free.shape[0]):
         idle += size if free[device] == size else 0
-        most = free[device] if free[device] > most else most
-    return np.inf if size < 0 else float(idle if idle > 0 else most)
+        max_free = free[device] if free[device] > max_free else max_free
+    return np.inf if size < 0 else float(idle if idle > 0 else max_free)
 
 
-@borrowing_kernel
-def allocate(free: Ints, want: int, held: Ints) -> None:
+@no_refcount_kernel
+def allocate(free: Ints, request: int, held: Ints) -> None:
     """Move `request` units from `free` to `held`, both int64[D].
 
     The request goes to the fullest device that can hold it, or else fills the emptiest devices in turn.
@@ -54,33 +54,33 @@ def allocate(free: Ints, want: int, held: Ints) -> None:
     best = -1
     for device in range(free.shape[0]):
         held[device] = 0
-        if free[device] >= want and (best < 0 or free[device] < free[best]):
+        if free[device] >= request and (best < 0 or free[device] < free[best]):
             best = device
-    while want > 0:
+    while request > 0:
         if best < 0:
             best = 0
             for device in range(free.shape[0]):
                 best = device if free[device] > free[best] else best
-        units = want if want < free[best] else free[best]
+        units = request if request < free[best] else free[best]
         if units <= 0:
             return
         held[best] = units
         free[best] -= units
-        want, best = want - units, -1
+        request, best = request - units, -1
 
 
-@borrowing_kernel
-def allocate_all(free: Ints, pods: Ints, node_rows: Ints, wants: Ints, held: Ints) -> None:
+@no_refcount_kernel
+def allocate_all(free: Ints, pods: Ints, node_rows: Ints, requests: Ints, held: Ints) -> None:
     """Allocate devices to pods in order. free : int64[N, D]; requests : int64[P]; held : int64[P, D]"""
     for i in range(pods.shape[0]):
-        allocate(free[node_rows[i]], wants[pods[i]], held[pods[i]])
+        allocate(free[node_rows[i]], requests[pods[i]], held[pods[i]])
 
 
 @inlined_kernel
 def gpus_fit(gpus: Gpus | None, c: int, node: int) -> bool:
     """Return whether a node has the devices for a pod of class `c`."""
     if gpus is not None:
-        return bool(gpus.want[c] <= gpus.limit[node])
+        return bool(gpus.request[c] <= gpus.limit[node])
     return True
 
 
@@ -90,7 +90,7 @@ def charge_gpus(gpus: Gpus | None, pod: int, c: int, node: int, sign: float) -> 
     if gpus is not None:
         free, held = gpus.free[node], gpus.held[pod]
         if sign > 0:
-            allocate(free, int(gpus.want[c]), held)
+            allocate(free, int(gpus.request[c]), held)
         else:
             for device in range(free.shape[0]):
                 free[device] += held[device]

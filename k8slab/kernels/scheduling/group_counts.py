@@ -9,16 +9,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Ints
-from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints32, Scores, raise_class, raise_row
-from k8slab.kernels.scheduling.inter_pod import AWAY, GAINS
+from k8slab.kernels.scheduling.group_forest import GROUP, LEAF, VALUE, Ints32, Scores, propagate_class, propagate_row
+from k8slab.kernels.scheduling.inter_pod import ANTI_AFFINITY, INCREMENTS
 
 # Columns of Marks.selectors, entries, cells, counters and classes.
-START, LISTED, CELLS, SCORES, AMOUNTS, READS, CLASSES = range(7)
-NODE, KIN, CELL, AFTER = range(4)
-MANY, ALIKE = range(2)
-READERS, LOWEST, LOWEST_AT, TRACKED = range(4)
+START, LISTED, CELLS, SCORES, CELL_COUNTS, READS, CLASSES = range(7)
+NODE, SELECTOR, CELL, NEXT_ENTRY = range(4)
+CELL_SIZE, CELL_GROUP = range(2)
+READERS, MIN_COUNT, DOMAINS_AT_MIN, TRACKED = range(4)
 CLASS, RANK = range(2)
 _NONE_SEEN = 2**31 - 1
 
@@ -51,12 +51,12 @@ class Marks(NamedTuple):
                   member[member_start[m] : member_start[m + 1]], where m = member_first[l] + slot
     """
 
-    kins: Ints
+    selectors: Ints
     entries: Ints32
     head: Ints32
     cells: Ints32
     score: Scores
-    amount: Ints
+    cell_counts: Ints
     read: Ints
     column: Ints
     classes: Ints
@@ -70,171 +70,171 @@ class Marks(NamedTuple):
 # -- counting -----------------------------------------------------------------------
 
 
-@borrowing_kernel
-def count(kin, node, forest, marks, load, relations):
+@no_refcount_kernel
+def count_and_mark(selector_class, node, forest, marks, usage, inter_pod):
     """Count a pod that is bound to a node, and mark the affected nodes for the classes that select the pod.
 
     The node's own marks are not propagated, so the caller must call `update_leaf` for it afterward.
     """
-    amounts, rows, start = load.amounts, relations.rows, relations.start
-    for j in range(start[GAINS, kin], start[GAINS, kin + 1]):
-        counter, gain = rows[j, 0], rows[j, 1]
-        slot = np.int64(relations.layout[relations.counter[counter, 0], node])
+    counts, rows, start = usage.counts, inter_pod.rows, inter_pod.start
+    for j in range(start[INCREMENTS, selector_class], start[INCREMENTS, selector_class + 1]):
+        counter, increment = rows[j, 0], rows[j, 1]
+        slot = np.int64(inter_pod.layout[inter_pod.counter[counter, 0], node])
         if slot == 0:
             continue
-        at = relations.counter[counter, 1] + slot
-        amounts[at] += gain
-        load.totals[counter] += gain
+        index = inter_pod.counter[counter, 1] + slot
+        counts[index] += increment
+        usage.totals[counter] += increment
         if (
             marks.counters[counter, TRACKED]
-            and relations.seen[at]
-            and amounts[at] - gain == marks.counters[counter, LOWEST]
+            and inter_pod.seen[index]
+            and counts[index] - increment == marks.counters[counter, MIN_COUNT]
         ):
-            marks.counters[counter, LOWEST_AT] -= 1
-            if marks.counters[counter, LOWEST_AT] == 0:
-                find_lowest(counter, marks, load, relations)
-        mark_domain(counter, slot, node, forest, marks, load, relations)
+            marks.counters[counter, DOMAINS_AT_MIN] -= 1
+            if marks.counters[counter, DOMAINS_AT_MIN] == 0:
+                recompute_minimum(counter, marks, usage, inter_pod)
+        mark_domain(counter, slot, node, forest, marks, usage, inter_pod)
 
 
-@borrowing_kernel
-def find_lowest(counter, marks, load, relations):
+@no_refcount_kernel
+def recompute_minimum(counter, marks, usage, inter_pod):
     """Recompute a counter's minimum over the eligible domains, and the number of domains that have it."""
-    first, size = relations.counter[counter, 1], relations.counter[counter, 2]
-    lowest, there = np.int64(_NONE_SEEN), 0
-    for at in range(first + 1, first + 1 + size):
-        if relations.seen[at]:
-            amount = load.amounts[at]
-            there = 1 if amount < lowest else there + (amount == lowest)
-            lowest = amount if amount < lowest else lowest
-    marks.counters[counter, LOWEST], marks.counters[counter, LOWEST_AT] = lowest, there
+    first, size = inter_pod.counter[counter, 1], inter_pod.counter[counter, 2]
+    lowest, domains_at_min = np.int64(_NONE_SEEN), 0
+    for index in range(first + 1, first + 1 + size):
+        if inter_pod.seen[index]:
+            value = usage.counts[index]
+            domains_at_min = 1 if value < lowest else domains_at_min + (value == lowest)
+            lowest = value if value < lowest else lowest
+    marks.counters[counter, MIN_COUNT], marks.counters[counter, DOMAINS_AT_MIN] = lowest, domains_at_min
 
 
 # -- marking ------------------------------------------------------------------------
 
 
-@borrowing_kernel
-def mark_domain(counter, slot, last, forest, marks, load, relations):
+@no_refcount_kernel
+def mark_domain(counter, slot, deferred, forest, marks, usage, inter_pod):
     """Mark a domain's nodes for each fine-grained reader of a counter. Node `deferred` is not propagated."""
     for k in range(marks.counters[counter, READERS], marks.counters[counter + 1, READERS]):
-        kin, domain = marks.reader[k, 0], marks.member_first[marks.reader[k, 1]] + slot
+        selector_class, domain = marks.reader[k, 0], marks.member_first[marks.reader[k, 1]] + slot
         for m in range(marks.member_start[domain], marks.member_start[domain + 1]):
             node = np.int64(marks.member[m])
-            _mark(node, kin, node != last, forest, marks, load, relations)
+            _mark(node, selector_class, node != deferred, forest, marks, usage, inter_pod)
 
 
-@borrowing_kernel
-def _mark(node, kin, carried, forest, marks, load, relations):
+@no_refcount_kernel
+def _mark(node, selector_class, propagate, forest, marks, usage, inter_pod):
     """Exclude a node for a selector class, or move it to the cell of the nodes with the same counts."""
-    entry = _entry_of(node, kin, marks)
-    if _is_barred(node, kin, marks, load, relations):
+    entry = _find_entry(node, selector_class, marks)
+    if _is_excluded(node, selector_class, marks, usage, inter_pod):
         if entry >= 0:
-            _leave_cell(entry, kin, marks)
+            _leave_cell(entry, selector_class, marks)
     else:
         if entry < 0:
-            entry = _new_entry(node, kin, forest, marks)
-        _leave_cell(entry, kin, marks)
-        cell = _cell_of(node, kin, forest, marks, load, relations)
+            entry = _new_entry(node, selector_class, forest, marks)
+        _leave_cell(entry, selector_class, marks)
+        cell = _find_cell(node, selector_class, forest, marks, usage, inter_pod)
         marks.entries[entry, CELL] = cell
-        marks.cells[marks.kins[kin, START] + cell, MANY] += 1
-    leaf, group = forest.place[node, LEAF], forest.place[node, GROUP]
-    for j in range(marks.kins[kin, CLASSES], marks.kins[kin + 1, CLASSES]):
+        marks.cells[marks.selectors[selector_class, START] + cell, CELL_SIZE] += 1
+    leaf, group = forest.position[node, LEAF], forest.position[node, GROUP]
+    for j in range(marks.selectors[selector_class, CLASSES], marks.selectors[selector_class + 1, CLASSES]):
         c = marks.classes[j, CLASS]
         if forest.best[leaf, c] != -2:
-            fitted = forest.best[leaf, c] >= 0
-            forest.fits[group, c] -= np.int32(fitted)
+            was_feasible = forest.best[leaf, c] >= 0
+            forest.fits[group, c] -= np.int32(was_feasible)
             forest.best[leaf, c] = -2
-            if carried and fitted:
-                raise_class(leaf, group, c, forest)
+            if propagate and was_feasible:
+                propagate_class(leaf, group, c, forest)
 
 
-@borrowing_kernel
-def _entry_of(node, kin, marks):
+@no_refcount_kernel
+def _find_entry(node, selector_class, marks):
     """Return a node's entry in the list of a selector class, or -1."""
     entry = np.int64(marks.head[node])
-    while entry >= 0 and marks.entries[entry, KIN] != kin:
-        entry = np.int64(marks.entries[entry, AFTER])
+    while entry >= 0 and marks.entries[entry, SELECTOR] != selector_class:
+        entry = np.int64(marks.entries[entry, NEXT_ENTRY])
     return entry
 
 
-@borrowing_kernel
-def _new_entry(node, kin, forest, marks):
+@no_refcount_kernel
+def _new_entry(node, selector_class, forest, marks):
     """Add a node to the list of a selector class. A previously excluded node is infeasible until it is rescored."""
-    start = marks.kins[kin, START]
-    place, room = marks.kins[kin, LISTED], marks.kins[kin + 1, START] - start
-    entry = start + place
-    marks.kins[kin, LISTED] += 1
-    marks.entries[entry, NODE], marks.entries[entry, KIN], marks.entries[entry, CELL] = node, kin, -1
-    marks.entries[entry, AFTER] = marks.head[node]
+    start = marks.selectors[selector_class, START]
+    position, capacity = marks.selectors[selector_class, LISTED], marks.selectors[selector_class + 1, START] - start
+    entry = start + position
+    marks.selectors[selector_class, LISTED] += 1
+    marks.entries[entry, NODE], marks.entries[entry, SELECTOR], marks.entries[entry, CELL] = node, selector_class, -1
+    marks.entries[entry, NEXT_ENTRY] = marks.head[node]
     marks.head[node] = entry
-    first, leaf = marks.kins[kin, CLASSES], forest.place[node, LEAF]
-    for j in range(first, marks.kins[kin + 1, CLASSES]):
-        now = forest.best[leaf, marks.classes[j, CLASS]]
-        marks.score[marks.kins[kin, SCORES] + (j - first) * room + place] = now if now >= -1 else -1
+    first, leaf = marks.selectors[selector_class, CLASSES], forest.position[node, LEAF]
+    for j in range(first, marks.selectors[selector_class + 1, CLASSES]):
+        score = forest.best[leaf, marks.classes[j, CLASS]]
+        marks.score[marks.selectors[selector_class, SCORES] + (j - first) * capacity + position] = score if score >= -1 else -1
     return entry
 
 
-@borrowing_kernel
-def _leave_cell(entry, kin, marks):
+@no_refcount_kernel
+def _leave_cell(entry, selector_class, marks):
     if marks.entries[entry, CELL] >= 0:
-        marks.cells[marks.kins[kin, START] + marks.entries[entry, CELL], MANY] -= 1
+        marks.cells[marks.selectors[selector_class, START] + marks.entries[entry, CELL], CELL_SIZE] -= 1
         marks.entries[entry, CELL] = -1
 
 
-@borrowing_kernel
-def _cell_of(node, kin, forest, marks, load, relations):
+@no_refcount_kernel
+def _find_cell(node, selector_class, forest, marks, usage, inter_pod):
     """Return the cell that matches a node's group and current counts, creating it if necessary."""
-    start, first, group = marks.kins[kin, START], marks.kins[kin, READS], forest.place[node, GROUP]
-    width = marks.kins[kin + 1, READS] - first
-    free = marks.kins[kin, CELLS]
-    for cell in range(marks.kins[kin, CELLS]):
-        if marks.cells[start + cell, MANY] == 0:
+    start, first, group = marks.selectors[selector_class, START], marks.selectors[selector_class, READS], forest.position[node, GROUP]
+    width = marks.selectors[selector_class + 1, READS] - first
+    free = marks.selectors[selector_class, CELLS]
+    for cell in range(marks.selectors[selector_class, CELLS]):
+        if marks.cells[start + cell, CELL_SIZE] == 0:
             free = cell
             continue
-        same = marks.cells[start + cell, ALIKE] == group
+        same = marks.cells[start + cell, CELL_GROUP] == group
         for w in range(width):
-            here = _amount(marks.read[first + w, 0], marks.read[first + w, 1], node, load, relations)
-            same &= marks.amount[marks.kins[kin, AMOUNTS] + cell * width + w] == here
+            value = _domain_count(marks.read[first + w, 0], marks.read[first + w, 1], node, usage, inter_pod)
+            same &= marks.cell_counts[marks.selectors[selector_class, CELL_COUNTS] + cell * width + w] == value
         if same:
             return cell
-    marks.kins[kin, CELLS] = max(marks.kins[kin, CELLS], free + 1)
-    marks.cells[start + free, ALIKE] = group
+    marks.selectors[selector_class, CELLS] = max(marks.selectors[selector_class, CELLS], free + 1)
+    marks.cells[start + free, CELL_GROUP] = group
     for w in range(width):
-        here = _amount(marks.read[first + w, 0], marks.read[first + w, 1], node, load, relations)
-        marks.amount[marks.kins[kin, AMOUNTS] + free * width + w] = here
+        value = _domain_count(marks.read[first + w, 0], marks.read[first + w, 1], node, usage, inter_pod)
+        marks.cell_counts[marks.selectors[selector_class, CELL_COUNTS] + free * width + w] = value
     return free
 
 
-@borrowing_kernel
-def _amount(counter, layout, node, load, relations):
-    return load.amounts[relations.counter[counter, 1] + relations.layout[layout, node]]
+@no_refcount_kernel
+def _domain_count(counter, layout, node, usage, inter_pod):
+    return usage.counts[inter_pod.counter[counter, 1] + inter_pod.layout[layout, node]]
 
 
-@borrowing_kernel
-def _is_barred(node, kin, marks, load, relations):
+@no_refcount_kernel
+def _is_excluded(node, selector_class, marks, usage, inter_pod):
     """Return whether a fine-grained anti-affinity term of a selector class excludes the node."""
-    for j in range(relations.start[AWAY, kin], relations.start[AWAY, kin + 1]):
-        if marks.column[j] >= 0 and _amount(relations.rows[j, 0], relations.rows[j, 1], node, load, relations) > 0:
+    for j in range(inter_pod.start[ANTI_AFFINITY, selector_class], inter_pod.start[ANTI_AFFINITY, selector_class + 1]):
+        if marks.column[j] >= 0 and _domain_count(inter_pod.rows[j, 0], inter_pod.rows[j, 1], node, usage, inter_pod) > 0:
             return True
     return False
 
 
-@borrowing_kernel
-def mark_all(forest, marks, load, relations):
+@no_refcount_kernel
+def mark_all(forest, marks, usage, inter_pod):
     """Mark nodes for the pods that are already bound. Only the leaves of the forest need to be filled."""
-    for counter in range(relations.counter.shape[0]):
+    for counter in range(inter_pod.counter.shape[0]):
         if marks.counters[counter, TRACKED]:
-            find_lowest(counter, marks, load, relations)
+            recompute_minimum(counter, marks, usage, inter_pod)
         if marks.counters[counter, READERS] < marks.counters[counter + 1, READERS]:
-            first, size = relations.counter[counter, 1], relations.counter[counter, 2]
+            first, size = inter_pod.counter[counter, 1], inter_pod.counter[counter, 2]
             for slot in range(1, size + 1):
-                if load.amounts[first + slot] != 0:
-                    mark_domain(counter, slot, -1, forest, marks, load, relations)
+                if usage.counts[first + slot] != 0:
+                    mark_domain(counter, slot, -1, forest, marks, usage, inter_pod)
 
 
-@borrowing_kernel
-def renew(node, forest, marks, scratch):
+@no_refcount_kernel
+def update_leaf(node, forest, marks, scratch):
     """Write a node's scores from the scratch row VALUE to its leaf and its entries, and propagate them."""
-    leaf, group, value = forest.place[node, LEAF], forest.place[node, GROUP], scratch.values[VALUE]
+    leaf, group, value = forest.position[node, LEAF], forest.position[node, GROUP], scratch.values[VALUE]
     row, fits = forest.best[leaf], forest.fits[group]
     for c in range(value.shape[0]):
         old = row[c]
@@ -243,10 +243,10 @@ def renew(node, forest, marks, scratch):
         row[c] = new
     entry = np.int64(marks.head[node])
     while entry >= 0:
-        kin = marks.entries[entry, KIN]
-        start, first = marks.kins[kin, START], marks.kins[kin, CLASSES]
-        at, room = marks.kins[kin, SCORES] + entry - start, marks.kins[kin + 1, START] - start
-        for j in range(first, marks.kins[kin + 1, CLASSES]):
-            marks.score[at + (j - first) * room] = value[marks.classes[j, CLASS]]
-        entry = np.int64(marks.entries[entry, AFTER])
-    raise_row(leaf, group, forest, scratch)
+        selector_class = marks.entries[entry, SELECTOR]
+        start, first = marks.selectors[selector_class, START], marks.selectors[selector_class, CLASSES]
+        index, capacity = marks.selectors[selector_class, SCORES] + entry - start, marks.selectors[selector_class + 1, START] - start
+        for j in range(first, marks.selectors[selector_class + 1, CLASSES]):
+            marks.score[index + (j - first) * capacity] = value[marks.classes[j, CLASS]]
+        entry = np.int64(marks.entries[entry, NEXT_ENTRY])
+    propagate_row(leaf, group, forest, scratch)

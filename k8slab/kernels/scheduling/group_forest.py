@@ -26,21 +26,21 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
-from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
-from k8slab.kernels.scheduling.inter_pod import CONFLICTING
+from k8slab.kernels.scheduling.fused_score import FusedScorer, score_fused
+from k8slab.kernels.scheduling.inter_pod import CONFLICTING_PORTS
 from k8slab.kernels.scheduling.scan import ALLOWED_ROW, BONUS_ROW, HELD, PORTS_KEY, REQUEST, SCORED
-from k8slab.kernels.scheduling.scores import Asked, score_pairs
+from k8slab.kernels.scheduling.scores import ScoreInputs, score_pairs
 
 FANOUT = 8
 # Columns of Forest.shape and position, then rows of GroupScratch.amounts, columns, values, candidates and scores.
 LEVELS, SIZE = range(2)
 LEAF, GROUP = range(2)
-CAN, USED, HELD_USED, NONZERO_USED = range(4)
-PART, TOTAL, ROOM = range(3)
-VALUE, MOST = range(2)
-WHO, OF_GROUP, OF_CELL, COUNT, BASE, SLOT = range(6)
+CAPACITY, USED, HELD_USED, NONZERO_USED = range(4)
+PART, TOTAL, HEADROOM = range(3)
+VALUE, MAXIMUM = range(2)
+REPRESENTATIVE, GROUP_ID, CELL_ID, COUNT, BASE, SLOT = range(6)
 RAW, SCORE = range(2)
 
 Ints32 = npt.NDArray[np.int32]
@@ -66,13 +66,13 @@ class Forest(NamedTuple):
     fits: Ints32
     offset: Ints
     shape: Ints
-    place: Ints
+    position: Ints
     node: Ints
     leaves: int
     fanout: int
 
 
-class Rows(NamedTuple):
+class ForestInputs(NamedTuple):
     """The inputs from which leaf rows are computed. Classes with equal amounts share one of S shapes.
 
     allocatable  : float64[R, N]
@@ -93,10 +93,10 @@ class Rows(NamedTuple):
     key: Ints
     allowed: npt.NDArray[np.bool_]
     bonus: Floats
-    ported: Ints
+    port_classes: Ints
 
 
-class Scratch(NamedTuple):
+class GroupScratch(NamedTuple):
     """Scratch buffers of the groups path.
 
     amounts : float64[4, R, S]  CAPACITY, USED, HELD_USED, NONZERO_USED; see `scores.ScoreInputs`
@@ -110,7 +110,7 @@ class Scratch(NamedTuple):
 
     amounts: Floats
     columns: Floats
-    points: Ints32
+    encoded: Ints32
     values: Scores
     ties: Ints32
     candidates: Ints
@@ -121,194 +121,194 @@ class Scratch(NamedTuple):
 # -- Leaf rows ----------------------------------------------------------------------
 
 
-@borrowing_kernel
-def score_row(node, rows, load, relations, scoring, pair, scratch):
+@no_refcount_kernel
+def score_row(node, inputs, usage, inter_pod, scoring, fused, scratch):
     """Fill the scratch row VALUE with a node's score for each class before normalization; -1 if infeasible.
 
     scoring, fused : exactly one is None
     """
-    request, room, value = rows.amount[REQUEST], scratch.columns[ROOM], scratch.values[VALUE]
-    room[:] = np.inf
+    request, headroom, value = inputs.amount[REQUEST], scratch.columns[HEADROOM], scratch.values[VALUE]
+    headroom[:] = np.inf
     for r in range(request.shape[0]):
-        has, holds = rows.allocatable[r, node], load.requested[r, node]
-        used, can = scratch.amounts[USED, r], scratch.amounts[CAN, r]
-        for s in range(room.shape[0]):
-            can[s] = has
-            used[s] = holds + request[r, s]
-        if rows.checked[r]:
-            for s in range(room.shape[0]):
-                left = has - used[s] if request[r, s] > 0.0 else np.inf
-                room[s] = left if left < room[s] else room[s]
+        allocatable, requested = inputs.allocatable[r, node], usage.requested[r, node]
+        used, capacity = scratch.amounts[USED, r], scratch.amounts[CAPACITY, r]
+        for s in range(headroom.shape[0]):
+            capacity[s] = allocatable
+            used[s] = requested + request[r, s]
+        if inputs.checked[r]:
+            for s in range(headroom.shape[0]):
+                free = allocatable - used[s] if request[r, s] > 0.0 else np.inf
+                headroom[s] = free if free < headroom[s] else headroom[s]
     total = scratch.columns[TOTAL]
     # Numba does not compile the branch for a None argument.
-    if pair is not None:
-        _score_pair(node, rows, load, pair, scratch)
+    if fused is not None:
+        _score_fused(node, inputs, usage, fused, scratch)
     if scoring is not None:
-        _score_amounts(node, rows, load, scoring, scratch)
-    for s in range(room.shape[0]):
-        total[s] = total[s] if room[s] >= 0.0 else -1.0
-    allowed, bonus = rows.allowed[node], rows.bonus[node]
+        _score_general(node, inputs, usage, scoring, scratch)
+    for s in range(headroom.shape[0]):
+        total[s] = total[s] if headroom[s] >= 0.0 else -1.0
+    allowed, bonus = inputs.allowed[node], inputs.bonus[node]
     if allowed.shape[0] == 1 and bonus.shape[0] == 1:
-        usable, extra = allowed[0], bonus[0]
+        usable, node_bonus = allowed[0], bonus[0]
         for c in range(value.shape[0]):
-            score = total[rows.shape[c]]
-            value[c] = score + extra if usable & (score >= 0.0) else -1.0
+            score = total[inputs.shape[c]]
+            value[c] = score + node_bonus if usable & (score >= 0.0) else -1.0
     else:
         for c in range(value.shape[0]):
-            score = total[rows.shape[c]]
+            score = total[inputs.shape[c]]
             value[c] = (
-                score + bonus[rows.key[BONUS_ROW, c]] if allowed[rows.key[ALLOWED_ROW, c]] & (score >= 0.0) else -1.0
+                score + bonus[inputs.key[BONUS_ROW, c]] if allowed[inputs.key[ALLOWED_ROW, c]] & (score >= 0.0) else -1.0
             )
-    for k in range(rows.ported.shape[0]):
-        c = rows.ported[k]
-        port = rows.key[PORTS_KEY, c]
-        for j in range(relations.start[CONFLICTING, port], relations.start[CONFLICTING, port + 1]):
-            if load.ports[relations.rows[j, 0], node]:
+    for k in range(inputs.port_classes.shape[0]):
+        c = inputs.port_classes[k]
+        port = inputs.key[PORTS_KEY, c]
+        for j in range(inter_pod.start[CONFLICTING_PORTS, port], inter_pod.start[CONFLICTING_PORTS, port + 1]):
+            if usage.ports[inter_pod.rows[j, 0], node]:
                 value[c] = -1
 
 
-@borrowing_kernel
-def _score_pair(node, rows, load, pair, scratch):
+@no_refcount_kernel
+def _score_fused(node, inputs, usage, fused, scratch):
     """Fill TOTAL with the fused scorer: in one pass, or in two if allocation and balance use different amounts."""
-    total, points = scratch.columns[TOTAL], scratch.points
+    total, encoded = scratch.columns[TOTAL], scratch.encoded
     total[:] = 0.0
-    for part in range(rows.weights.shape[0]):
+    for part in range(inputs.weights.shape[0]):
         # NonZeroRequested is needed only if it differs from requested.
-        holds = load.nonzero[:, node] if rows.adjusted and part == 0 else load.requested[:, node]
-        asks = rows.amount[SCORED] if part == 0 else rows.amount[HELD]
-        weighted = Pair(pair.first, pair.second, pair.least, rows.weights[part])
-        score_by_pair(rows.allocatable[:, node], holds, asks, 0.0, weighted, points)
+        requested = usage.nonzero[:, node] if inputs.adjusted and part == 0 else usage.requested[:, node]
+        request = inputs.amount[SCORED] if part == 0 else inputs.amount[HELD]
+        weighted = FusedScorer(fused.first, fused.second, fused.least_allocated, inputs.weights[part])
+        score_fused(inputs.allocatable[:, node], requested, request, 0.0, weighted, encoded)
         for s in range(total.shape[0]):
-            total[s] += np.float64(points[s] - 1)
+            total[s] += np.float64(encoded[s] - 1)
 
 
-@borrowing_kernel
-def _score_amounts(node, rows, load, scoring, scratch):
+@no_refcount_kernel
+def _score_general(node, inputs, usage, scoring, scratch):
     """Fill TOTAL with the general score kernels."""
-    used, request, can = scratch.amounts[USED], rows.amount[REQUEST], scratch.amounts[CAN]
+    used, request, capacity = scratch.amounts[USED], inputs.amount[REQUEST], scratch.amounts[CAPACITY]
     part, total = scratch.columns[PART], scratch.columns[TOTAL]
-    if not rows.adjusted:
-        asked = Asked(used, request, used, request, used, request)
-        score_pairs(asked, can, scoring, part, total)
+    if not inputs.adjusted:
+        score_inputs = ScoreInputs(used, request, used, request, used, request)
+        score_pairs(score_inputs, capacity, scoring, part, total)
         return
-    held, scored = rows.amount[HELD], rows.amount[SCORED]
+    held, scored = inputs.amount[HELD], inputs.amount[SCORED]
     held_used, nonzero_used = scratch.amounts[HELD_USED], scratch.amounts[NONZERO_USED]
     for r in range(request.shape[0]):
         for s in range(request.shape[1]):
-            held_used[r, s] = load.requested[r, node] + held[r, s]
-            nonzero_used[r, s] = load.nonzero[r, node] + scored[r, s]
-    asked = Asked(used, request, held_used, held, nonzero_used, scored)
-    score_pairs(asked, can, scoring, part, total)
+            held_used[r, s] = usage.requested[r, node] + held[r, s]
+            nonzero_used[r, s] = usage.nonzero[r, node] + scored[r, s]
+    score_inputs = ScoreInputs(used, request, held_used, held, nonzero_used, scored)
+    score_pairs(score_inputs, capacity, scoring, part, total)
 
 
 # -- Trees ----------------------------------------------------------------------------
 
 
-@borrowing_kernel
-def raise_row(leaf, group, forest, scratch):
+@no_refcount_kernel
+def propagate_row(leaf, group, forest, scratch):
     """Propagate a leaf's new row toward the root, until an ancestor is unchanged."""
-    index, best, most, ties = leaf - forest.offset[group, 0], forest.best, scratch.values[MOST], scratch.ties
+    index, best, maximum, ties = leaf - forest.offset[group, 0], forest.best, scratch.values[MAXIMUM], scratch.ties
     for level in range(forest.shape[group, LEVELS] - 1):
         index //= FANOUT
         above = forest.offset[group, level + 1] + index
-        _combine(forest.offset[group, level] + index * FANOUT, forest, most, ties)
+        _combine(forest.offset[group, level] + index * FANOUT, forest, maximum, ties)
         old, changed = best[above], False
-        for c in range(most.shape[0]):
-            changed |= most[c] != old[c]
+        for c in range(maximum.shape[0]):
+            changed |= maximum[c] != old[c]
         if forest.ties.shape[0]:
             counts = forest.ties[above - forest.leaves]
-            for c in range(most.shape[0]):
+            for c in range(maximum.shape[0]):
                 changed |= ties[c] != counts[c]
                 counts[c] = ties[c]
         if not changed:
             return
-        for c in range(most.shape[0]):
-            old[c] = most[c]
+        for c in range(maximum.shape[0]):
+            old[c] = maximum[c]
 
 
-@borrowing_kernel
-def _combine(child, forest, most, ties):
+@no_refcount_kernel
+def _combine(child, forest, maximum, ties):
     """Fill `maximum`, and `ties` if they are random, from the eight rows that start at `child`."""
     best = forest.best
-    most[:] = -1
+    maximum[:] = -1
     if forest.ties.shape[0] == 0:
         for k in range(forest.fanout):
             row = best[child + k]
-            for c in range(most.shape[0]):
-                most[c] = row[c] if row[c] > most[c] else most[c]
+            for c in range(maximum.shape[0]):
+                maximum[c] = row[c] if row[c] > maximum[c] else maximum[c]
         return
     # If no child is feasible the tie count is meaningless, but it is never read.
     ties[:] = 0
     for k in range(forest.fanout):
         row = best[child + k]
         if child < forest.leaves:
-            for c in range(most.shape[0]):
-                higher, equal = row[c] > most[c], row[c] == most[c]
+            for c in range(maximum.shape[0]):
+                higher, equal = row[c] > maximum[c], row[c] == maximum[c]
                 ties[c] = 1 if higher else ties[c] + np.int32(equal)
-                most[c] = row[c] if higher else most[c]
+                maximum[c] = row[c] if higher else maximum[c]
         else:
             counts = forest.ties[child + k - forest.leaves]
-            for c in range(most.shape[0]):
-                higher, equal = row[c] > most[c], row[c] == most[c]
+            for c in range(maximum.shape[0]):
+                higher, equal = row[c] > maximum[c], row[c] == maximum[c]
                 ties[c] = counts[c] if higher else ties[c] + (counts[c] if equal else np.int32(0))
-                most[c] = row[c] if higher else most[c]
+                maximum[c] = row[c] if higher else maximum[c]
 
 
-@borrowing_kernel
-def raise_class(leaf, group, c, forest):
+@no_refcount_kernel
+def propagate_class(leaf, group, c, forest):
     """Propagate a leaf's new score for one class toward the root, until an ancestor is unchanged."""
-    index, drawn = leaf - forest.offset[group, 0], forest.ties.shape[0] > 0
+    index, random_ties = leaf - forest.offset[group, 0], forest.ties.shape[0] > 0
     for level in range(forest.shape[group, LEVELS] - 1):
         index //= FANOUT
         child, above = forest.offset[group, level] + index * FANOUT, forest.offset[group, level + 1] + index
-        most, ties = np.int64(-1), 0
+        maximum, ties = np.int64(-1), 0
         for k in range(forest.fanout):
             score = np.int64(forest.best[child + k, c])
-            if score >= most:
-                here = ties_of(child + k, c, forest)
-                ties = here if score > most else ties + here
-                most = score
-        changed = forest.best[above, c] != most
-        forest.best[above, c] = most
-        if drawn:
+            if score >= maximum:
+                count = tie_count(child + k, c, forest)
+                ties = count if score > maximum else ties + count
+                maximum = score
+        changed = forest.best[above, c] != maximum
+        forest.best[above, c] = maximum
+        if random_ties:
             changed |= forest.ties[above - forest.leaves, c] != ties
             forest.ties[above - forest.leaves, c] = ties
         if not changed:
             return
 
 
-@borrowing_kernel
-def ties_of(row, c, forest):
+@no_refcount_kernel
+def tie_count(row, c, forest):
     """Return the number of leaves at or under a row that have its maximum."""
     if row < forest.leaves or forest.ties.shape[0] == 0:
         return 1
     return np.int64(forest.ties[row - forest.leaves, c])
 
 
-@borrowing_kernel
-def root_of(group, forest):
+@no_refcount_kernel
+def root_row(group, forest):
     """Return the root row of a group's tree."""
     return forest.offset[group, forest.shape[group, LEVELS] - 1]
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def descend(group, c, skip, forest):
     """Return a group's best node for a class, after skipping the `skip` lowest tied nodes."""
-    index, score = 0, forest.best[root_of(group, forest), c]
+    index, score = 0, forest.best[root_row(group, forest), c]
     for level in range(forest.shape[group, LEVELS] - 2, -1, -1):
         child = forest.offset[group, level] + index * FANOUT
         index *= FANOUT
         for k in range(forest.fanout):
             if forest.best[child + k, c] == score:
-                here = ties_of(child + k, c, forest)
-                if skip < here:
+                count = tie_count(child + k, c, forest)
+                if skip < count:
                     index += k
                     break
-                skip -= here
+                skip -= count
     return forest.node[forest.offset[group, 0] + index]
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def ties_below(group, c, node, forest):
     """Count the nodes of a group with a row below `node` that have the group's best score for a class."""
     first = forest.offset[group, 0]
@@ -319,21 +319,21 @@ def ties_below(group, c, node, forest):
             low = middle + 1
         else:
             high = middle
-    root = root_of(group, forest)
+    root = root_row(group, forest)
     if low == forest.shape[group, SIZE]:
-        return ties_of(root, c, forest)
+        return tie_count(root, c, forest)
     score, count = forest.best[root, c], 0
     for level in range(forest.shape[group, LEVELS] - 1):
         row = forest.offset[group, level] + low
         for k in range(low % FANOUT):
             if forest.best[row - 1 - k, c] == score:
-                count += ties_of(row - 1 - k, c, forest)
+                count += tie_count(row - 1 - k, c, forest)
         low //= FANOUT
     return count
 
 
-@borrowing_kernel
-def fill_above(forest, scratch):
+@no_refcount_kernel
+def fill_inner_rows(forest, scratch):
     """Compute all inner rows and the feasible node counts from the leaves."""
     forest.fits[:] = 0
     for group in range(forest.offset.shape[0]):
@@ -347,8 +347,8 @@ def fill_above(forest, scratch):
             rows = (rows + FANOUT - 1) // FANOUT
             for index in range(rows):
                 above = forest.offset[group, level + 1] + index
-                _combine(forest.offset[group, level] + index * FANOUT, forest, scratch.values[MOST], scratch.ties)
+                _combine(forest.offset[group, level] + index * FANOUT, forest, scratch.values[MAXIMUM], scratch.ties)
                 for c in range(scratch.ties.shape[0]):
-                    forest.best[above, c] = scratch.values[MOST, c]
+                    forest.best[above, c] = scratch.values[MAXIMUM, c]
                     if forest.ties.shape[0]:
                         forest.ties[above - forest.leaves, c] = scratch.ties[c]

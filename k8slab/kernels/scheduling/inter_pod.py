@@ -15,11 +15,11 @@ from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Rows of InterPodTables.start.
-HARD, SOFT, AWAY, WANTED, LIKED, GAINS, CONFLICTING, TAKEN = 0, 1, 2, 3, 4, 5, 6, 7
+HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED, INCREMENTS, CONFLICTING_PORTS, USED_PORTS = 0, 1, 2, 3, 4, 5, 6, 7
 TABLES = 8
 
 
-class Relations(NamedTuple):
+class InterPodTables(NamedTuple):
     """Inter-pod constraints, expressed in terms of topology counters. Built by `policies.engine.scan`.
 
     layout  : int32[L, N]  mappings from nodes to domains: 1 + the domain, or 0 for none
@@ -51,121 +51,121 @@ class Relations(NamedTuple):
 
 
 @kernel
-def refuse_ports(ports, relations, key, feasible):
+def filter_ports(ports, inter_pod, key, feasible):
     """Clear `feasible` where a conflicting host port is in use."""
-    for j in range(relations.start[CONFLICTING, key], relations.start[CONFLICTING, key + 1]):
-        taken = ports[relations.rows[j, 0]]
+    for j in range(inter_pod.start[CONFLICTING_PORTS, key], inter_pod.start[CONFLICTING_PORTS, key + 1]):
+        taken = ports[inter_pod.rows[j, 0]]
         for i in range(feasible.shape[0]):
             feasible[i] = feasible[i] & (not taken[i])
 
 
 @kernel
-def refuse_skew(amounts, relations, kin, feasible):
+def filter_spread(counts, inter_pod, selector_class, feasible):
     """Clear `feasible` where a hard spread constraint would be violated, or its topology key is missing."""
-    rows, seen = relations.rows, relations.seen
-    for j in range(relations.start[HARD, kin], relations.start[HARD, kin + 1]):
-        first, size = relations.counter[rows[j, 0], 1], relations.counter[rows[j, 0], 2]
-        least = np.int64(2**31 - 1)
+    rows, seen = inter_pod.rows, inter_pod.seen
+    for j in range(inter_pod.start[HARD_SPREAD, selector_class], inter_pod.start[HARD_SPREAD, selector_class + 1]):
+        first, size = inter_pod.counter[rows[j, 0], 1], inter_pod.counter[rows[j, 0], 2]
+        min_count = np.int64(2**31 - 1)
         for slot in range(first + 1, first + 1 + size):
-            amount = amounts[slot]
-            least = amount if seen[slot] & (amount < least) else least
-        most = rows[j, 2] + (least if rows[j, 4] >= rows[j, 3] else 0)
-        place = relations.layout[rows[j, 1]]
+            count = counts[slot]
+            min_count = count if seen[slot] & (count < min_count) else min_count
+        max_count = rows[j, 2] + (min_count if rows[j, 4] >= rows[j, 3] else 0)
+        domain = inter_pod.layout[rows[j, 1]]
         for i in range(feasible.shape[0]):
-            feasible[i] = feasible[i] & (place[i] > 0) & (amounts[first + place[i]] <= most)
+            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[first + domain[i]] <= max_count)
 
 
 @kernel
-def refuse_company(amounts, totals, relations, kin, feasible):
+def filter_affinity(counts, totals, inter_pod, selector_class, feasible):
     """Clear `feasible` where required pod affinity or anti-affinity is not satisfied."""
-    start, rows = relations.start, relations.rows
-    least = np.int64(0)  # The first pod of a self-affine group may use any node that has the topology key.
-    for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
-        least |= (rows[j, 2] == 0) | (totals[rows[j, 0]] > 0)
-    for j in range(start[WANTED, kin], start[WANTED, kin + 1]):
-        first, place = relations.counter[rows[j, 0], 1], relations.layout[rows[j, 1]]
+    start, rows = inter_pod.start, inter_pod.rows
+    min_count = np.int64(0)  # The first pod of a self-affine group may use any node that has the topology key.
+    for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
+        min_count |= (rows[j, 2] == 0) | (totals[rows[j, 0]] > 0)
+    for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
+        first, domain = inter_pod.counter[rows[j, 0], 1], inter_pod.layout[rows[j, 1]]
         for i in range(feasible.shape[0]):
-            feasible[i] = feasible[i] & (place[i] > 0) & (amounts[first + place[i]] >= least)
-    for j in range(start[AWAY, kin], start[AWAY, kin + 1]):
+            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[first + domain[i]] >= min_count)
+    for j in range(start[ANTI_AFFINITY, selector_class], start[ANTI_AFFINITY, selector_class + 1]):
         if totals[rows[j, 0]] > 0:
-            first, place = relations.counter[rows[j, 0], 1], relations.layout[rows[j, 1]]
+            first, domain = inter_pod.counter[rows[j, 0], 1], inter_pod.layout[rows[j, 1]]
             for i in range(feasible.shape[0]):
-                feasible[i] = feasible[i] & (amounts[first + place[i]] <= 0)
+                feasible[i] = feasible[i] & (counts[first + domain[i]] <= 0)
 
 
 @kernel
-def score_spread(amounts, relations, kin, feasible, weight, raw, marks, total):
+def score_spread(domain_counts, inter_pod, selector_class, feasible, weight, raw, seen, total):
     """Add the weighted PodTopologySpread score to `total`. Scratch: raw, float64[N]; seen, bool[.], all False."""
-    rows, start, stop = relations.rows, relations.start[SOFT, kin], relations.start[SOFT, kin + 1]
+    rows, start, stop = inter_pod.rows, inter_pod.start[SOFT_SPREAD, selector_class], inter_pod.start[SOFT_SPREAD, selector_class + 1]
     if start == stop:
         return
-    usable = relations.layout[rows[start, 4]]
+    usable = inter_pod.layout[rows[start, 4]]
     candidates = 0
     for i in range(raw.shape[0]):
         raw[i] = 0.0
         candidates += feasible[i] & (usable[i] > 0)
     for j in range(start, stop):
-        first, size = relations.counter[rows[j, 0], 1], candidates
+        first, size = inter_pod.counter[rows[j, 0], 1], candidates
         if rows[j, 2] >= 0:
-            slots = relations.counter[rows[j, 0], 2] + 1
-            size = _distinct(relations.layout[rows[j, 2]], feasible, usable, marks[:slots])
-        log, extra, place = relations.logs[size], np.float64(rows[j, 3]), relations.layout[rows[j, 1]]
+            slots = inter_pod.counter[rows[j, 0], 2] + 1
+            size = _count_domains(inter_pod.layout[rows[j, 2]], feasible, usable, seen[:slots])
+        log, skew_offset, domain = inter_pod.logs[size], np.float64(rows[j, 3]), inter_pod.layout[rows[j, 1]]
         for i in range(raw.shape[0]):
-            amount = np.float64(amounts[first + place[i]]) * log + extra
-            raw[i] += amount if place[i] > 0 else 0.0
-    least, most = np.inf, -np.inf
+            term_score = np.float64(domain_counts[first + domain[i]]) * log + skew_offset
+            raw[i] += term_score if domain[i] > 0 else 0.0
+    min_raw, max_raw = np.inf, -np.inf
     for i in range(raw.shape[0]):
-        whole = np.trunc(raw[i])
-        whole += 1.0 if raw[i] - whole >= 0.5 else 0.0
-        raw[i] = whole
-        counts = feasible[i] & (usable[i] > 0)
-        least = whole if counts & (whole < least) else least
-        most = whole if counts & (whole > most) else most
+        rounded = np.trunc(raw[i])
+        rounded += 1.0 if raw[i] - rounded >= 0.5 else 0.0
+        raw[i] = rounded
+        included = feasible[i] & (usable[i] > 0)
+        min_raw = rounded if included & (rounded < min_raw) else min_raw
+        max_raw = rounded if included & (rounded > max_raw) else max_raw
     for i in range(raw.shape[0]):
-        scaled = np.trunc(100.0 * (most + least - raw[i]) / most) if most > 0.0 else 100.0
+        scaled = np.trunc(100.0 * (max_raw + min_raw - raw[i]) / max_raw) if max_raw > 0.0 else 100.0
         total[i] += weight * scaled if usable[i] > 0 else 0.0
 
 
 @kernel
-def _distinct(layout, feasible, usable, marks):
+def _count_domains(layout, feasible, usable, seen):
     """Count the distinct domains of the feasible, usable nodes. `seen` is all False before and after."""
     for i in range(layout.shape[0]):
-        marks[layout[i]] |= feasible[i] & (usable[i] > 0)
+        seen[layout[i]] |= feasible[i] & (usable[i] > 0)
     size = 0
-    for slot in range(marks.shape[0]):
-        size += marks[slot]
-        marks[slot] = False
+    for slot in range(seen.shape[0]):
+        size += seen[slot]
+        seen[slot] = False
     return size
 
 
 @kernel
-def score_company(amounts, totals, relations, kin, feasible, weight, raw, total):
+def score_affinity(counts, totals, inter_pod, selector_class, feasible, weight, raw, total):
     """Add the weighted InterPodAffinity score to `total`. raw : float64[N], scratch"""
-    rows = relations.rows
-    anywhere = False
+    rows = inter_pod.rows
+    any_match = False
     raw[:] = 0.0
-    for j in range(relations.start[LIKED, kin], relations.start[LIKED, kin + 1]):
+    for j in range(inter_pod.start[PREFERRED, selector_class], inter_pod.start[PREFERRED, selector_class + 1]):
         if totals[rows[j, 0]] > 0:
-            anywhere = True
-            first, place, each = relations.counter[rows[j, 0], 1], relations.layout[rows[j, 1]], rows[j, 2]
+            any_match = True
+            first, domain, term_weight = inter_pod.counter[rows[j, 0], 1], inter_pod.layout[rows[j, 1]], rows[j, 2]
             for i in range(raw.shape[0]):
-                raw[i] += np.float64(each * amounts[first + place[i]])
-    if anywhere:
-        least, most = np.inf, -np.inf
+                raw[i] += np.float64(term_weight * counts[first + domain[i]])
+    if any_match:
+        min_raw, max_raw = np.inf, -np.inf
         for i in range(raw.shape[0]):
-            least = raw[i] if feasible[i] & (raw[i] < least) else least
-            most = raw[i] if feasible[i] & (raw[i] > most) else most
-        if most > least:
+            min_raw = raw[i] if feasible[i] & (raw[i] < min_raw) else min_raw
+            max_raw = raw[i] if feasible[i] & (raw[i] > max_raw) else max_raw
+        if max_raw > min_raw:
             for i in range(raw.shape[0]):
-                total[i] += weight * np.trunc(100.0 * ((raw[i] - least) / (most - least)))
+                total[i] += weight * np.trunc(100.0 * ((raw[i] - min_raw) / (max_raw - min_raw)))
 
 
 @kernel
-def count_pod(amounts, totals, relations, kin, row, sign):
+def count_pod(counts, totals, inter_pod, selector_class, row, sign):
     """Update the counters for a pod that is added to a node (sign 1) or removed from it (sign -1)."""
-    for j in range(relations.start[GAINS, kin], relations.start[GAINS, kin + 1]):
-        counter, gain = relations.rows[j, 0], sign * relations.rows[j, 1]
-        slot = relations.layout[relations.counter[counter, 0], row]
+    for j in range(inter_pod.start[INCREMENTS, selector_class], inter_pod.start[INCREMENTS, selector_class + 1]):
+        counter, increment = inter_pod.rows[j, 0], sign * inter_pod.rows[j, 1]
+        slot = inter_pod.layout[inter_pod.counter[counter, 0], row]
         if slot > 0:
-            amounts[relations.counter[counter, 1] + slot] += gain
-            totals[counter] += gain
+            counts[inter_pod.counter[counter, 1] + slot] += increment
+            totals[counter] += increment

@@ -18,8 +18,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel as kernel
 from k8slab.kernels._numba.jit import inlined_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel as kernel
 from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
 
@@ -28,15 +28,15 @@ Codes = npt.NDArray[np.int32]
 # Columns of PodRecords.rows. The R resource amounts start at HELD.
 NEXT, PRIORITY, STARTED, HELD = 0, 1, 2, 3
 # Columns of DryRunCache.costs, in order of comparison. Lower is better.
-WORST, IMPORTANCE, COUNT, UNSTARTED = 0, 1, 2, 3
+WORST, PRIORITY_SUM, COUNT, NEGATED_START = 0, 1, 2, 3
 COSTS = 4
 NO_CANDIDATE = 2**63 - 1  # in the WORST column
-NOBODY = 2**31 - 1  # the lowest priority of a node without pods
+NO_PRIORITY = 2**31 - 1  # the lowest priority of a node without pods
 _OFFSET = 2**31  # added to each priority in a sum, so that every extra victim raises the cost
 _VIOLATION = 2**32  # the cost of a budget violation in the WORST column: more than any priority
 
 
-class Guests(NamedTuple):
+class PodRecords(NamedTuple):
     """The pods that are on nodes or may be placed there.
 
     rows         : int64[G, HELD + R]  for each pod: the next more important pod on its node (or -1), its priority, its
@@ -46,11 +46,11 @@ class Guests(NamedTuple):
     """
 
     rows: Ints
-    protected: Codes
+    budget_start: Codes
     budgets: Codes
 
 
-class Nodes(NamedTuple):
+class NodeRecords(NamedTuple):
     """The resources and pod list of each node.
 
     allocatable, requested : int64[N, R]
@@ -61,12 +61,12 @@ class Nodes(NamedTuple):
 
     allocatable: Ints
     requested: Ints
-    least: Codes
-    lowest: Codes
+    head: Codes
+    min_priority: Codes
     version: Codes
 
 
-class Known(NamedTuple):
+class DryRunCache(NamedTuple):
     """Cached dry runs for preemptors of one class and priority.
 
     size      : K, the number of nodes where preemption might help; the arrays can be longer
@@ -93,7 +93,7 @@ class DeviceSearch(NamedTuple):
     scratch   : int64[3, D]  the first row holds the free units during a dry run
     """
 
-    want: int
+    request: int
     free: Ints
     size: Ints
     held: Ints
@@ -101,7 +101,7 @@ class DeviceSearch(NamedTuple):
     scratch: Ints
 
 
-class Work(NamedTuple):
+class SearchScratch(NamedTuple):
     """Scratch buffers of a search. B disruption budgets.
 
     tied       : int64[N]  the nodes that are best by all criteria
@@ -119,13 +119,13 @@ class Work(NamedTuple):
 
     tied: Ints
     lower: Codes
-    breaking: Mask
+    violating: Mask
     victim: Mask
-    left: Ints
+    remaining: Ints
     allowed: Ints
-    most: Ints
+    max_needed: Ints
     free: Ints
-    asks: Ints
+    resources: Ints
     victims: Codes
     gpus: DeviceSearch | None = None
 
@@ -134,7 +134,7 @@ class Work(NamedTuple):
 
 
 @kernel
-def _matters_less(rows, one, other):
+def _is_less_important(rows, one, other):
     """Return whether pod `one` is less important than pod `other`."""
     if rows[one, PRIORITY] != rows[other, PRIORITY]:
         return rows[one, PRIORITY] < rows[other, PRIORITY]
@@ -144,60 +144,60 @@ def _matters_less(rows, one, other):
 
 
 @kernel
-def _list(guest, node, nodes, rows):
+def _link(pod, node, nodes, rows):
     """Insert a pod into a node's list."""
-    before, after = np.int64(-1), np.int64(nodes.least[node])
-    while after >= 0 and _matters_less(rows, after, guest):
+    before, after = np.int64(-1), np.int64(nodes.head[node])
+    while after >= 0 and _is_less_important(rows, after, pod):
         before, after = after, rows[after, NEXT]
-    rows[guest, NEXT] = after
+    rows[pod, NEXT] = after
     if before >= 0:
-        rows[before, NEXT] = guest
+        rows[before, NEXT] = pod
     else:
-        nodes.least[node] = guest
-        nodes.lowest[node] = rows[guest, PRIORITY]
+        nodes.head[node] = pod
+        nodes.min_priority[node] = rows[pod, PRIORITY]
     nodes.version[node] += 1
 
 
 @kernel
-def _unlist(guest, node, nodes, rows):
+def _unlink(pod, node, nodes, rows):
     """Remove a pod from a node's list."""
     nodes.version[node] += 1
-    after = rows[guest, NEXT]
-    if nodes.least[node] == guest:
-        nodes.least[node] = after
-        nodes.lowest[node] = rows[after, PRIORITY] if after >= 0 else NOBODY
+    after = rows[pod, NEXT]
+    if nodes.head[node] == pod:
+        nodes.head[node] = after
+        nodes.min_priority[node] = rows[after, PRIORITY] if after >= 0 else NO_PRIORITY
         return
-    before = np.int64(nodes.least[node])
-    while rows[before, NEXT] != guest:
+    before = np.int64(nodes.head[node])
+    while rows[before, NEXT] != pod:
         before = rows[before, NEXT]
     rows[before, NEXT] = after
 
 
 @kernel
-def _come(guest, node, nodes, rows):
+def _add_pod(pod, node, nodes, rows):
     """Insert a pod into a node's list, and charge its resources."""
     for r in range(nodes.requested.shape[1]):
-        nodes.requested[node, r] += rows[guest, HELD + r]
-    _list(guest, node, nodes, rows)
+        nodes.requested[node, r] += rows[pod, HELD + r]
+    _link(pod, node, nodes, rows)
 
 
 @kernel
-def _go(guest, node, nodes, rows):
+def _remove_pod(pod, node, nodes, rows):
     """Remove a pod from a node's list, and release its resources."""
     for r in range(nodes.requested.shape[1]):
-        nodes.requested[node, r] -= rows[guest, HELD + r]
-    _unlist(guest, node, nodes, rows)
+        nodes.requested[node, r] -= rows[pod, HELD + r]
+    _unlink(pod, node, nodes, rows)
 
 
 @kernel
-def settle(node_rows, nodes, guests):
+def link_bound_pods(node_rows, nodes, records):
     """Link the pods that are already bound, whose resources are already charged. node_rows : int64[.], from pod 0"""
-    for guest in range(node_rows.shape[0]):
-        _list(guest, node_rows[guest], nodes, guests.rows)
+    for pod in range(node_rows.shape[0]):
+        _link(pod, node_rows[pod], nodes, records.rows)
 
 
 @kernel
-def move(moved, now, node_rows, at, nodes, guests):
+def relink_pods(moved, new_rows, node_rows, linked_to, nodes, records):
     """Relink pods to their current nodes. The caller updates the nodes' requested amounts.
 
     moved     : int64[M]
@@ -206,30 +206,30 @@ def move(moved, now, node_rows, at, nodes, guests):
     linked_to : int64[G]            the node on which each pod is linked; updated in place
     """
     for i in range(moved.shape[0]):
-        guest = moved[i]
-        if at[guest] >= 0:
-            _unlist(guest, at[guest], nodes, guests.rows)
-        for column in range(now.shape[1]):
-            guests.rows[guest, column] = now[i, column]
-        at[guest] = node_rows[i]
-        if at[guest] >= 0:
-            _list(guest, at[guest], nodes, guests.rows)
+        pod = moved[i]
+        if linked_to[pod] >= 0:
+            _unlink(pod, linked_to[pod], nodes, records.rows)
+        for column in range(new_rows.shape[1]):
+            records.rows[pod, column] = new_rows[i, column]
+        linked_to[pod] = node_rows[i]
+        if linked_to[pod] >= 0:
+            _link(pod, linked_to[pod], nodes, records.rows)
 
 
 @kernel
-def arrive(first, pods, chosen, nodes, guests):
+def add_placed_pods(first, pods, chosen, nodes, records):
     """Add the placed pods in the range `pods` to their nodes. first : the record index of pod 0"""
     for pod in range(pods[0], pods[1]):
         if chosen[pod] >= 0:
-            _come(first + pod, chosen[pod], nodes, guests.rows)
+            _add_pod(first + pod, chosen[pod], nodes, records.rows)
 
 
 @kernel
-def replace_victims(guest, node, count, nodes, guests, work):
+def replace_victims(pod, node, count, nodes, records, scratch):
     """Remove the first `count` pods of `scratch.victims` from a node, and add the preemptor."""
     for i in range(count):
-        _go(work.victims[i], node, nodes, guests.rows)
-    _come(guest, node, nodes, guests.rows)
+        _remove_pod(scratch.victims[i], node, nodes, records.rows)
+    _add_pod(pod, node, nodes, records.rows)
 
 
 # -- Search -----------------------------------------------------------------------
@@ -247,27 +247,27 @@ def potential_nodes(request, checked, counted, allowed, allocatable, potential):
     """
     count = 0
     for node in range(allowed.shape[0]):
-        hopes = allowed[node]
+        may_help = allowed[node]
         for r in range(request.shape[0]):
             enough = (request[r] <= allocatable[r, node]) | (request[r] <= 0)
-            hopes &= enough | (not checked[r]) | (not counted[r])
+            may_help &= enough | (not checked[r]) | (not counted[r])
         potential[count] = node
-        count += hopes
+        count += may_help
     return count
 
 
 @kernel
-def preempt(pod, seen, first, chosen, request, priority, checked, limit, draw, known, nodes, guests, work):
+def preempt(pod, seen, first, chosen, request, priority, checked, limit, draw, cache, nodes, records, scratch):
     """Add the pods placed since `seen`, run `find_victims` for `pod`, and replace the victims with it."""
-    arrive(first, (seen, pod), chosen, nodes, guests)
-    node, victims = find_victims(request, priority, checked, limit, draw, known, nodes, guests, work)
+    add_placed_pods(first, (seen, pod), chosen, nodes, records)
+    node, victims = find_victims(request, priority, checked, limit, draw, cache, nodes, records, scratch)
     if node >= 0:
-        replace_victims(first + pod, node, victims, nodes, guests, work)
+        replace_victims(first + pod, node, victims, nodes, records, scratch)
     return node, victims
 
 
 @kernel
-def find_victims(request, priority, checked, limit, draw, known, nodes, guests, work):
+def find_victims(request, priority, checked, limit, draw, cache, nodes, records, scratch):
     """Return the best node on which to preempt for an unschedulable pod, and the number of victims.
 
     The victims are in `scratch.victims`. Returns (-1, 0) if there is no candidate.
@@ -282,222 +282,222 @@ def find_victims(request, priority, checked, limit, draw, known, nodes, guests, 
     ranked by fewest budget violations, lowest maximum victim priority, lowest sum of priorities, fewest victims, and
     latest start of the highest-priority victims. Beyond the limit, nodes that violate a budget are not candidates.
     """
-    asks, potential = _asks(request, checked, work), known.size
+    resource_count, potential = _needed_resources(request, checked, scratch), cache.size
     enough = min(max(potential * limit[0] // 100, limit[1]), potential)
-    place = int(draw * potential) if potential > enough else 0
-    found, tied, best, harmless = 0, 0, -1, False
+    position = int(draw * potential) if potential > enough else 0
+    found, tied, best, any_nonviolating = 0, 0, -1, False
     for _ in range(potential):
         # Use the type that _break_tie returns, or the callees would be compiled twice.
-        node = np.int64(known.potential[place])
-        if known.version[place] != nodes.version[node]:
-            known.version[place] = nodes.version[node]
-            _try_node(place, request, priority, asks, known.costs, node, nodes, guests, work)
-        worst = known.costs[place, WORST]
-        keeps = worst < _VIOLATION - _OFFSET
-        if worst != NO_CANDIDATE and (keeps or found < enough):
-            order = _order(known.costs, place, best) if best >= 0 else -1
+        node = np.int64(cache.potential[position])
+        if cache.version[position] != nodes.version[node]:
+            cache.version[position] = nodes.version[node]
+            _dry_run(position, request, priority, resource_count, cache.costs, node, nodes, records, scratch)
+        worst = cache.costs[position, WORST]
+        nonviolating = worst < _VIOLATION - _OFFSET
+        if worst != NO_CANDIDATE and (nonviolating or found < enough):
+            order = _compare_costs(cache.costs, position, best) if best >= 0 else -1
             if order < 0:
-                best, tied = place, 0
+                best, tied = position, 0
             if order <= 0:
-                work.tied[tied] = node
+                scratch.tied[tied] = node
                 tied += 1
             found += 1
-            harmless |= keeps
-            if found >= enough and harmless:
+            any_nonviolating |= nonviolating
+            if found >= enough and any_nonviolating:
                 break
-        place = place + 1 if place + 1 < potential else 0
+        position = position + 1 if position + 1 < potential else 0
     if found == 0:
         return -1, 0
-    node = _pick(tied, draw, work)
-    lower = _try_node(best, request, priority, asks, known.costs, node, nodes, guests, work)
-    return node, _list_victims(lower, guests.rows, work)
+    node = _break_tie(tied, draw, scratch)
+    lower = _dry_run(best, request, priority, resource_count, cache.costs, node, nodes, records, scratch)
+    return node, _list_victims(lower, records.rows, scratch)
 
 
 @kernel
-def _asks(request, checked, work):
+def _needed_resources(request, checked, scratch):
     """Fill `scratch.resources` with the rows of the resources that the pod needs, and return their number."""
     count = 0
     for r in range(request.shape[0]):
         if checked[r] and request[r] > 0:
-            work.asks[count] = r
+            scratch.resources[count] = r
             count += 1
     return count
 
 
 @kernel
-def _order(costs, place, best):
+def _compare_costs(costs, position, best):
     """Compare two rows of `costs` lexicographically, and return -1, 0 or 1."""
     for k in range(COSTS):
-        if costs[place, k] != costs[best, k]:
-            return -1 if costs[place, k] < costs[best, k] else 1
+        if costs[position, k] != costs[best, k]:
+            return -1 if costs[position, k] < costs[best, k] else 1
     return 0
 
 
 @kernel
-def _pick(tied, draw, work):
+def _break_tie(tied, draw, scratch):
     """Return the tied node that `draw` picks, in row order. The list ascends, except where the search wrapped around.
     """
-    turn = 0
+    wrap = 0
     for i in range(1, tied):
-        turn = i if work.tied[i] < work.tied[i - 1] else turn
-    place = int(draw * tied) + turn
-    return work.tied[place if place < tied else place - tied]
+        wrap = i if scratch.tied[i] < scratch.tied[i - 1] else wrap
+    position = int(draw * tied) + wrap
+    return scratch.tied[position if position < tied else position - tied]
 
 
 # -- Dry run on one node -------------------------------------------------------------
 
 
 @kernel
-def _try_node(place, request, priority, asks, costs, node, nodes, guests, work):
+def _dry_run(position, request, priority, resource_count, costs, node, nodes, records, scratch):
     """Fill costs[position] for a node: remove all lower-priority pods, then reprieve as many as possible.
 
     Returns the number of lower-priority pods. `scratch.victim` marks the victims among them.
     """
-    costs[place, WORST] = NO_CANDIDATE
-    if nodes.lowest[node] >= priority:
+    costs[position, WORST] = NO_CANDIDATE
+    if nodes.min_priority[node] >= priority:
         return 0
-    lower = _let_go(node, priority, asks, nodes, guests.rows, work)
-    for a in range(asks):
-        if request[work.asks[a]] > work.free[work.asks[a]]:
+    lower = _remove_lower_priority(node, priority, resource_count, nodes, records.rows, scratch)
+    for a in range(resource_count):
+        if request[scratch.resources[a]] > scratch.free[scratch.resources[a]]:
             return 0
-    if not _release_devices(work.gpus, node, work.lower, lower):
+    if not _release_devices(scratch.gpus, node, scratch.lower, lower):
         return 0
-    if _mark_breaking(lower, guests, work):
-        violations = _take_back(node, lower, True, request, asks, guests.rows, work)
-        _take_back(node, lower, False, request, asks, guests.rows, work)
+    if _mark_violating(lower, records, scratch):
+        violations = _reprieve(node, lower, True, request, resource_count, records.rows, scratch)
+        _reprieve(node, lower, False, request, resource_count, records.rows, scratch)
     else:
         violations = 0
-        _take_back(node, lower, False, request, asks, guests.rows, work)
-    importance, count = np.int64(0), 0
+        _reprieve(node, lower, False, request, resource_count, records.rows, scratch)
+    priority_sum, count = np.int64(0), 0
     for i in range(lower - 1, -1, -1):
-        if work.victim[i]:
-            guest = work.lower[i]
+        if scratch.victim[i]:
+            pod = scratch.lower[i]
             if count == 0:  # the most important victim, which started earliest among those of its priority
-                costs[place, WORST] = violations * _VIOLATION + guests.rows[guest, PRIORITY]
-                costs[place, UNSTARTED] = -guests.rows[guest, STARTED]
-            importance += guests.rows[guest, PRIORITY] + _OFFSET
+                costs[position, WORST] = violations * _VIOLATION + records.rows[pod, PRIORITY]
+                costs[position, NEGATED_START] = -records.rows[pod, STARTED]
+            priority_sum += records.rows[pod, PRIORITY] + _OFFSET
             count += 1
-    costs[place, IMPORTANCE], costs[place, COUNT] = importance, count
+    costs[position, PRIORITY_SUM], costs[position, COUNT] = priority_sum, count
     return lower
 
 
 @kernel
-def _let_go(node, priority, asks, nodes, rows, work):
+def _remove_lower_priority(node, priority, resource_count, nodes, rows, scratch):
     """List a node's lower-priority pods in `scratch.lower`, and return their number. Fills `scratch.free` without them.
     """
-    for a in range(asks):
-        r = work.asks[a]
-        work.free[r] = nodes.allocatable[node, r] - nodes.requested[node, r]
-    count, guest = 0, np.int64(nodes.least[node])
-    while guest >= 0 and rows[guest, PRIORITY] < priority:
-        work.lower[count] = guest
+    for a in range(resource_count):
+        r = scratch.resources[a]
+        scratch.free[r] = nodes.allocatable[node, r] - nodes.requested[node, r]
+    count, pod = 0, np.int64(nodes.head[node])
+    while pod >= 0 and rows[pod, PRIORITY] < priority:
+        scratch.lower[count] = pod
         count += 1
-        for a in range(asks):
-            r = work.asks[a]
-            work.free[r] += rows[guest, HELD + r]
-        guest = rows[guest, NEXT]
+        for a in range(resource_count):
+            r = scratch.resources[a]
+            scratch.free[r] += rows[pod, HELD + r]
+        pod = rows[pod, NEXT]
     return count
 
 
 @kernel
 def has_devices(gpus: DeviceSearch, node: int, free: Ints) -> bool:
     """Return whether the preemptor fits a node's `free` units, int64[D], after the pods nominated to it."""
-    left = gpus.scratch[1]
-    for device in range(left.shape[0]):
-        left[device] = free[device]
+    remaining = gpus.scratch[1]
+    for device in range(remaining.shape[0]):
+        remaining[device] = free[device]
     for k in range(gpus.nominated.shape[0]):
         if gpus.nominated[k, 0] == node:
-            allocate(left, gpus.nominated[k, 1], gpus.scratch[2])
-    return bool(gpus.want <= request_limit(left, gpus.size[node]))
+            allocate(remaining, gpus.nominated[k, 1], gpus.scratch[2])
+    return bool(gpus.request <= request_limit(remaining, gpus.size[node]))
 
 
 @inlined_kernel
-def _release_devices(gpus: DeviceSearch | None, node: int, guests: Codes, count: int) -> bool:
+def _release_devices(gpus: DeviceSearch | None, node: int, pods: Codes, count: int) -> bool:
     """Start a dry run without the first `count` of `pods`; return whether the preemptor then has devices."""
     if gpus is not None:
         free = gpus.scratch[0]
         for device in range(free.shape[0]):
             free[device] = gpus.free[node, device]
             for i in range(count):
-                free[device] += gpus.held[guests[i], device]
+                free[device] += gpus.held[pods[i], device]
         return bool(has_devices(gpus, node, free))
     return True
 
 
 @inlined_kernel
-def _keep_devices(gpus: DeviceSearch | None, node: int, guest: int) -> bool:
+def _keep_devices(gpus: DeviceSearch | None, node: int, pod: int) -> bool:
     """Give a pod its devices back if the preemptor still fits; return whether it does."""
     if gpus is not None:
         free = gpus.scratch[0]
         for device in range(free.shape[0]):
-            free[device] -= gpus.held[guest, device]
+            free[device] -= gpus.held[pod, device]
         if not has_devices(gpus, node, free):
             for device in range(free.shape[0]):
-                free[device] += gpus.held[guest, device]
+                free[device] += gpus.held[pod, device]
             return False
     return True
 
 
 @kernel
-def _mark_breaking(lower, guests, work):
+def _mark_violating(lower, records, scratch):
     """Fill `scratch.violating`, charging budgets from the most important pod on. Return whether any is set."""
-    broken = False
-    if work.allowed.shape[0] == 0:
-        return broken
+    any_violating = False
+    if scratch.allowed.shape[0] == 0:
+        return any_violating
     for i in range(lower - 1, -1, -1):
-        guest = work.lower[i]
-        work.breaking[i] = False
-        for b in range(guests.protected[guest], guests.protected[guest + 1]):
-            budget = guests.budgets[b]
-            work.left[budget] -= 1
-            work.breaking[i] |= work.left[budget] < 0
-        broken |= work.breaking[i]
+        pod = scratch.lower[i]
+        scratch.violating[i] = False
+        for b in range(records.budget_start[pod], records.budget_start[pod + 1]):
+            budget = records.budgets[b]
+            scratch.remaining[budget] -= 1
+            scratch.violating[i] |= scratch.remaining[budget] < 0
+        any_violating |= scratch.violating[i]
     for i in range(lower):
-        guest = work.lower[i]
-        for b in range(guests.protected[guest], guests.protected[guest + 1]):
-            budget = guests.budgets[b]
-            work.most[budget] = max(work.most[budget], work.allowed[budget] - work.left[budget])
-            work.left[budget] = work.allowed[budget]
-    return broken
+        pod = scratch.lower[i]
+        for b in range(records.budget_start[pod], records.budget_start[pod + 1]):
+            budget = records.budgets[b]
+            scratch.max_needed[budget] = max(scratch.max_needed[budget], scratch.allowed[budget] - scratch.remaining[budget])
+            scratch.remaining[budget] = scratch.allowed[budget]
+    return any_violating
 
 
 @kernel
-def _take_back(node, lower, breaking, request, asks, rows, work):
+def _reprieve(node, lower, violating, request, resource_count, rows, scratch):
     """Reprieve the pods with this `violating` flag while the preemptor still fits. Return the number of victims."""
     victims = 0
     for i in range(lower - 1, -1, -1):
-        if work.breaking[i] == breaking:
-            guest = work.lower[i]
-            stays = True
-            for a in range(asks):
-                r = work.asks[a]
-                stays &= request[r] <= work.free[r] - rows[guest, HELD + r]
-            stays = stays and _keep_devices(work.gpus, node, guest)
-            work.victim[i] = not stays
-            victims += not stays
-            if stays:
-                for a in range(asks):
-                    work.free[work.asks[a]] -= rows[guest, HELD + work.asks[a]]
+        if scratch.violating[i] == violating:
+            pod = scratch.lower[i]
+            reprieved = True
+            for a in range(resource_count):
+                r = scratch.resources[a]
+                reprieved &= request[r] <= scratch.free[r] - rows[pod, HELD + r]
+            reprieved = reprieved and _keep_devices(scratch.gpus, node, pod)
+            scratch.victim[i] = not reprieved
+            victims += not reprieved
+            if reprieved:
+                for a in range(resource_count):
+                    scratch.free[scratch.resources[a]] -= rows[pod, HELD + scratch.resources[a]]
     return victims
 
 
 @kernel
-def _list_victims(lower, rows, work):
+def _list_victims(lower, rows, scratch):
     """Fill `scratch.victims` by importance, with violating pods first among equals. Return their number."""
     count, i = 0, lower - 1
     while i >= 0:
         j = i
-        while j > 0 and _equal(rows, work.lower[j - 1], work.lower[i]):
+        while j > 0 and _equally_important(rows, scratch.lower[j - 1], scratch.lower[i]):
             j -= 1
-        for breaking in (True, False):
+        for violating in (True, False):
             for k in range(i, j - 1, -1):
-                if work.victim[k] and work.breaking[k] == breaking:
-                    work.victims[count] = work.lower[k]
+                if scratch.victim[k] and scratch.violating[k] == violating:
+                    scratch.victims[count] = scratch.lower[k]
                     count += 1
         i = j - 1
     return count
 
 
 @kernel
-def _equal(rows, one, other):
+def _equally_important(rows, one, other):
     return rows[one, PRIORITY] == rows[other, PRIORITY] and rows[one, STARTED] == rows[other, STARTED]

@@ -17,27 +17,27 @@ from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import select_lowest, select_random
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, gpus_fit
 from k8slab.kernels.scheduling.inter_pod import (
-    TAKEN,
+    USED_PORTS,
     count_pod,
-    refuse_company,
-    refuse_ports,
-    refuse_skew,
-    score_company,
+    filter_affinity,
+    filter_ports,
+    filter_spread,
+    score_affinity,
     score_spread,
 )
-from k8slab.kernels.scheduling.scores import Asked, resource_fit, score_pairs
+from k8slab.kernels.scheduling.scores import ScoreInputs, resource_fit, score_pairs
 
 # Indices into Scoring.normalized.
-TAINTS, PREFERENCES, SPREAD, NEIGHBOURS = 0, 1, 2, 3
+TAINTS, PREFERENCES, SPREAD, POD_AFFINITY = 0, 1, 2, 3
 NORMALIZED = 4
 # Rows of PodClasses.key.
-ALLOWED_ROW, BONUS_ROW, TAINTS_ROW, PREFERENCES_ROW, PORTS_KEY, KIN_KEY = 0, 1, 2, 3, 4, 5
+ALLOWED_ROW, BONUS_ROW, TAINTS_ROW, PREFERENCES_ROW, PORTS_KEY, SELECTOR_KEY = 0, 1, 2, 3, 4, 5
 KEYS = 6
 # Rows of PodClasses.amount.
 REQUEST, HELD, SCORED, NONZERO = 0, 1, 2, 3
 
 
-class Classes(NamedTuple):
+class PodClasses(NamedTuple):
     """The properties of each pod class.
 
     amount   : float64[4, R, C]  REQUEST must fit; HELD is added to the node's requested; SCORED is used by the
@@ -53,7 +53,7 @@ class Classes(NamedTuple):
     key: Ints
 
 
-class Sites(NamedTuple):
+class StaticTables(NamedTuple):
     """The plugin results that depend only on static node attributes. Classes with equal results share a row.
 
     allowed     : bool[., N]     the result of the static filters
@@ -68,7 +68,7 @@ class Sites(NamedTuple):
     preferences: Floats
 
 
-class Load(NamedTuple):
+class NodeUsage(NamedTuple):
     """The mutable state of the nodes.
 
     requested, nonzero : float64[R, N]  requested and NonZeroRequested
@@ -81,28 +81,28 @@ class Load(NamedTuple):
     requested: Floats
     nonzero: Floats
     ports: Mask
-    amounts: Ints
+    counts: Ints
     totals: Ints
     gpus: Gpus | None = None
 
 
 @kernel
-def score_share(raw, feasible, weight, total):
+def add_normalized(raw, feasible, weight, total):
     """Add weight * trunc(100 * raw / max feasible raw) to `total`: kube-scheduler's default normalization.
 
     Pass a negative weight if lower is better. This omits a constant 100 * weight, which does not affect the ranking.
     """
-    most = 0.0
+    max_raw = 0.0
     for i in range(raw.shape[0]):
-        most = raw[i] if feasible[i] & (raw[i] > most) else most
-    if most > 0.0:
+        max_raw = raw[i] if feasible[i] & (raw[i] > max_raw) else max_raw
+    if max_raw > 0.0:
         for i in range(raw.shape[0]):
-            total[i] += weight * np.trunc(100.0 * raw[i] / most)
+            total[i] += weight * np.trunc(100.0 * raw[i] / max_raw)
 
 
 @kernel
 def place_by_scan(
-    pods, left, pod_class, allocatable, load, classes, sites, relations, scoring, leaving, draws, stops, chosen
+    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops, chosen
 ):
     """Place pods in order by scanning every node, and return the index of the next pod. Updates `usage`.
 
@@ -117,31 +117,31 @@ def place_by_scan(
     chosen      : int64[P]  output: node rows, -1 for unschedulable pods
     """
     resources, nodes = allocatable.shape
-    is_random, seed, pod_row = draws
-    requested, nonzero, ports = load.requested, load.nonzero, load.ports
-    amounts, totals, gpus = load.amounts, load.totals, load.gpus
+    random_ties, seed, pod_row = tie_break
+    requested, nonzero, ports = usage.requested, usage.nonzero, usage.ports
+    counts, totals, gpus = usage.counts, usage.totals, usage.gpus
     used, request = np.empty((resources, nodes)), np.empty((resources, nodes))
-    asked = Asked(used, request, used, request, used, request)
+    inputs = ScoreInputs(used, request, used, request, used, request)
     if classes.adjusted:
         held_used, held = np.empty((resources, nodes)), np.empty((resources, nodes))
-        asked = Asked(used, request, held_used, held, np.empty((resources, nodes)), np.empty((resources, nodes)))
+        inputs = ScoreInputs(used, request, held_used, held, np.empty((resources, nodes)), np.empty((resources, nodes)))
     feasible, part, total = np.empty(nodes, np.bool_), np.empty(nodes), np.empty(nodes)
     slots = 1
-    for counter in range(relations.counter.shape[0]):
-        slots = max(slots, relations.counter[counter, 2] + 1)
-    marks = np.zeros(slots, np.bool_)
+    for counter in range(inter_pod.counter.shape[0]):
+        slots = max(slots, inter_pod.counter[counter, 2] + 1)
+    seen = np.zeros(slots, np.bool_)
     for pod in range(pods[0], pods[1]):
-        see_off(pod, leaving, left, pod_class, load, classes, relations, chosen)
+        apply_departures(pod, departures, departed, pod_class, usage, classes, inter_pod, chosen)
         c = pod_class[pod]
-        kin, port = classes.key[KIN_KEY, c], classes.key[PORTS_KEY, c]
-        allowed = sites.allowed[classes.key[ALLOWED_ROW, c]]
+        selector_class, port = classes.key[SELECTOR_KEY, c], classes.key[PORTS_KEY, c]
+        allowed = static.allowed[classes.key[ALLOWED_ROW, c]]
         for i in range(nodes):
             feasible[i] = allowed[i] & gpus_fit(gpus, c, i)
-        _ask(requested, classes.amount[REQUEST], c, asked.used, asked.request)
-        resource_fit(asked.used, allocatable, asked.request, classes.checked, feasible)
-        refuse_ports(ports, relations, port, feasible)
-        refuse_skew(amounts, relations, kin, feasible)
-        refuse_company(amounts, totals, relations, kin, feasible)
+        _fill_inputs(requested, classes.amount[REQUEST], c, inputs.used, inputs.request)
+        resource_fit(inputs.used, allocatable, inputs.request, classes.checked, feasible)
+        filter_ports(ports, inter_pod, port, feasible)
+        filter_spread(counts, inter_pod, selector_class, feasible)
+        filter_affinity(counts, totals, inter_pod, selector_class, feasible)
         fits = False
         for i in range(nodes):
             fits |= feasible[i]
@@ -151,53 +151,53 @@ def place_by_scan(
         if not fits:
             continue
         if classes.adjusted:
-            _ask(requested, classes.amount[HELD], c, asked.held_used, asked.held)
-            _ask(nonzero, classes.amount[SCORED], c, asked.nonzero, asked.scored)
-        score_pairs(asked, allocatable, scoring, part, total)
-        bonus, weights = sites.bonus[classes.key[BONUS_ROW, c]], scoring.normalized
+            _fill_inputs(requested, classes.amount[HELD], c, inputs.held_used, inputs.held)
+            _fill_inputs(nonzero, classes.amount[SCORED], c, inputs.scored_used, inputs.scored)
+        score_pairs(inputs, allocatable, scoring, part, total)
+        bonus, weights = static.bonus[classes.key[BONUS_ROW, c]], scoring.normalized
         for i in range(nodes):
             total[i] += bonus[i]
-        score_share(sites.taints[classes.key[TAINTS_ROW, c]], feasible, -weights[TAINTS], total)
-        score_share(sites.preferences[classes.key[PREFERENCES_ROW, c]], feasible, weights[PREFERENCES], total)
-        score_spread(amounts, relations, kin, feasible, weights[SPREAD], part, marks, total)
-        score_company(amounts, totals, relations, kin, feasible, weights[NEIGHBOURS], part, total)
-        row = select_random(total, feasible, seed, pod_row[pod]) if is_random else select_lowest(total, feasible)
+        add_normalized(static.taints[classes.key[TAINTS_ROW, c]], feasible, -weights[TAINTS], total)
+        add_normalized(static.preferences[classes.key[PREFERENCES_ROW, c]], feasible, weights[PREFERENCES], total)
+        score_spread(counts, inter_pod, selector_class, feasible, weights[SPREAD], part, seen, total)
+        score_affinity(counts, totals, inter_pod, selector_class, feasible, weights[POD_AFFINITY], part, total)
+        row = select_random(total, feasible, seed, pod_row[pod]) if random_ties else select_lowest(total, feasible)
         chosen[pod] = row
-        charge(load, classes, relations, c, row, 1)
+        charge(usage, classes, inter_pod, c, row, 1)
         charge_gpus(gpus, pod, c, row, 1)
     return pods[1]
 
 
 @kernel
-def see_off(pod, leaving, left, pod_class, load, classes, relations, chosen):
+def apply_departures(pod, departures, departed, pod_class, usage, classes, inter_pod, chosen):
     """Remove the pods that depart before `pod` arrives. See `place_by_scan` for the arguments."""
-    leaves_from, leavers = leaving
-    while leaves_from.shape[0] and left[0] < leaves_from[pod]:
-        gone = leavers[left[0]]
-        left[0] += 1
-        if chosen[gone] >= 0:
-            charge(load, classes, relations, pod_class[gone], chosen[gone], -1)
-            charge_gpus(load.gpus, gone, pod_class[gone], chosen[gone], -1)
+    departed_before, departure_order = departures
+    while departed_before.shape[0] and departed[0] < departed_before[pod]:
+        departing = departure_order[departed[0]]
+        departed[0] += 1
+        if chosen[departing] >= 0:
+            charge(usage, classes, inter_pod, pod_class[departing], chosen[departing], -1)
+            charge_gpus(usage.gpus, departing, pod_class[departing], chosen[departing], -1)
 
 
 @kernel
-def charge(load, classes, relations, c, row, sign):
+def charge(usage, classes, inter_pod, c, row, sign):
     """Add a pod of class `c` to a node (sign 1), or remove it (sign -1)."""
-    requested, nonzero = load.requested, load.nonzero
-    kin, port = classes.key[KIN_KEY, c], classes.key[PORTS_KEY, c]
+    requested, nonzero = usage.requested, usage.nonzero
+    selector_class, port = classes.key[SELECTOR_KEY, c], classes.key[PORTS_KEY, c]
     for r in range(requested.shape[0]):
         requested[r, row] += sign * classes.amount[HELD, r, c]
         nonzero[r, row] += sign * classes.amount[NONZERO, r, c]
-    for j in range(relations.start[TAKEN, port], relations.start[TAKEN, port + 1]):
-        load.ports[relations.rows[j, 0], row] = sign > 0
-    count_pod(load.amounts, load.totals, relations, kin, row, sign)
+    for j in range(inter_pod.start[USED_PORTS, port], inter_pod.start[USED_PORTS, port + 1]):
+        usage.ports[inter_pod.rows[j, 0], row] = sign > 0
+    count_pod(usage.counts, usage.totals, inter_pod, selector_class, row, sign)
 
 
 @kernel
-def _ask(requested, request, c, used, asked):
+def _fill_inputs(requested, request, c, used, pod_request):
     """Fill `used` and `pod_request`, float64[R, N], for a pod of class `c` on every node."""
     for r in range(used.shape[0]):
         amount = request[r, c]
         for i in range(used.shape[1]):
             used[r, i] = requested[r, i] + amount
-            asked[r, i] = amount
+            pod_request[r, i] = amount

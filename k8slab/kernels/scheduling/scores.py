@@ -57,7 +57,7 @@ class Scoring(NamedTuple):
     normalized: Floats
 
 
-class Asked(NamedTuple):
+class ScoreInputs(NamedTuple):
     """Node totals including the pod, and the pod's own amounts, in the three forms that plugins use.
 
     used, request       : float64[R, M]  for the fit check and the packing scores
@@ -71,7 +71,7 @@ class Asked(NamedTuple):
     request: Floats
     held_used: Floats
     held: Floats
-    nonzero: Floats
+    scored_used: Floats
     scored: Floats
 
 # -- filter -----------------------------------------------------------------
@@ -104,15 +104,15 @@ def least_allocated(used, allocatable, request, weight, scalar, score):
     for r in range(weight.shape[0]):
         if weight[r] > 0.0:
             # One float comparison encodes "not scalar, or requested". The boolean form takes a third longer.
-            least, each = 0.0 if scalar[r] else -1.0, weight[r]
+            threshold, resource_weight = 0.0 if scalar[r] else -1.0, weight[r]
             for i in range(score.shape[0]):
                 # Use conditional expressions: branches and max() both prevent vectorization.
-                owns = allocatable[r, i] > 0.0
-                left = allocatable[r, i] - used[r, i]
-                part = (100.0 * left if left > 0.0 else 0.0) / (allocatable[r, i] if owns else 1.0)
-                counted = each if owns & (request[r, i] > least) else 0.0
-                score[i] += np.floor(part) * counted
-                weights[i] += counted
+                present = allocatable[r, i] > 0.0
+                free = allocatable[r, i] - used[r, i]
+                part = (100.0 * free if free > 0.0 else 0.0) / (allocatable[r, i] if present else 1.0)
+                applied_weight = resource_weight if present & (request[r, i] > threshold) else 0.0
+                score[i] += np.floor(part) * applied_weight
+                weights[i] += applied_weight
     for i in range(score.shape[0]):
         score[i] = np.floor(score[i] / (weights[i] if weights[i] > 0.0 else 1.0))
 
@@ -127,13 +127,13 @@ def most_allocated(used, allocatable, request, weight, scalar, score):
     weights = np.zeros(score.shape[0])
     for r in range(weight.shape[0]):
         if weight[r] > 0.0:
-            least, each = 0.0 if scalar[r] else -1.0, weight[r]
+            threshold, resource_weight = 0.0 if scalar[r] else -1.0, weight[r]
             for i in range(score.shape[0]):
-                owns = allocatable[r, i] > 0.0
-                full = used[r, i] if used[r, i] < allocatable[r, i] else allocatable[r, i]
-                counted = each if owns & (request[r, i] > least) else 0.0
-                score[i] += np.floor(100.0 * full / (allocatable[r, i] if owns else 1.0)) * counted
-                weights[i] += counted
+                present = allocatable[r, i] > 0.0
+                capped = used[r, i] if used[r, i] < allocatable[r, i] else allocatable[r, i]
+                applied_weight = resource_weight if present & (request[r, i] > threshold) else 0.0
+                score[i] += np.floor(100.0 * capped / (allocatable[r, i] if present else 1.0)) * applied_weight
+                weights[i] += applied_weight
     for i in range(score.shape[0]):
         score[i] = np.floor(score[i] / (weights[i] if weights[i] > 0.0 else 1.0))
 
@@ -153,19 +153,19 @@ def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, s
         # Applying each segment to all pairs vectorizes. Searching for each pair's segment does not.
         for s in range(points + 1 if weight[r] > 0.0 else 0):
             left, right = max(s - 1, 0), min(s, points - 1)
-            above = shape_x[left] if s > 0 else -1.0
-            upto = shape_x[right] if s < points else 100.0
+            x_low = shape_x[left] if s > 0 else -1.0
+            x_high = shape_x[right] if s < points else 100.0
             rise, run = shape_y[right] - shape_y[left], max(shape_x[right] - shape_x[left], 1.0)
             # Copy to locals, because Numba must assume that `score` can alias the shape arrays.
-            counted, x0, y0, least = weight[r], shape_x[left], shape_y[left], 0.0 if scalar[r] else -1.0
+            applied_weight, x0, y0, threshold = weight[r], shape_x[left], shape_y[left], 0.0 if scalar[r] else -1.0
             for i in range(score.shape[0]):
-                owns = (allocatable[r, i] > 0.0) & (request[r, i] > least)
-                full = used[r, i] if used[r, i] < allocatable[r, i] else allocatable[r, i]
-                x = np.floor(100.0 * full / (allocatable[r, i] if owns else 1.0))
+                present = (allocatable[r, i] > 0.0) & (request[r, i] > threshold)
+                capped = used[r, i] if used[r, i] < allocatable[r, i] else allocatable[r, i]
+                x = np.floor(100.0 * capped / (allocatable[r, i] if present else 1.0))
                 y = y0 + np.trunc(rise * (x - x0) / run)
-                counts = counted if owns & (above < x) & (x <= upto) & (y > 0.0) else 0.0
-                score[i] += counts * y
-                weights[i] += counts
+                segment_weight = applied_weight if present & (x_low < x) & (x <= x_high) & (y > 0.0) else 0.0
+                score[i] += segment_weight * y
+                weights[i] += segment_weight
     for i in range(score.shape[0]):
         score[i] = np.floor(score[i] / (weights[i] if weights[i] > 0.0 else 1.0) + 0.5)
 
@@ -182,34 +182,34 @@ def balanced_allocation(used, allocatable, request, rows, scalar, score):
     score[:] = 0.0
     count = np.zeros(score.shape[0])
     total = np.zeros(score.shape[0])
-    asked = np.zeros(score.shape[0])
+    request_sum = np.zeros(score.shape[0])
     for k in range(rows.shape[0]):
-        r, least = rows[k], 0.0 if scalar[rows[k]] else -1.0
+        r, threshold = rows[k], 0.0 if scalar[rows[k]] else -1.0
         for i in range(score.shape[0]):
-            owns = (allocatable[r, i] > 0.0) & (request[r, i] > least)
-            fraction = used[r, i] / (allocatable[r, i] if owns else 1.0)
+            present = (allocatable[r, i] > 0.0) & (request[r, i] > threshold)
+            fraction = used[r, i] / (allocatable[r, i] if present else 1.0)
             fraction = fraction if fraction < 1.0 else 1.0
-            total[i] += fraction if owns else 0.0
-            count[i] += 1.0 if owns else 0.0
-            asked[i] += request[r, i]
+            total[i] += fraction if present else 0.0
+            count[i] += 1.0 if present else 0.0
+            request_sum[i] += request[r, i]
             # The sign alternates, so after two fractions this is f1 - f0.
-            score[i] = fraction - score[i] if owns else score[i]
+            score[i] = fraction - score[i] if present else score[i]
     spread = np.zeros(score.shape[0])
     if rows.shape[0] > 2:
         for k in range(rows.shape[0]):
-            r, least = rows[k], 0.0 if scalar[rows[k]] else -1.0
+            r, threshold = rows[k], 0.0 if scalar[rows[k]] else -1.0
             for i in range(score.shape[0]):
-                owns = (allocatable[r, i] > 0.0) & (request[r, i] > least)
-                fraction = used[r, i] / (allocatable[r, i] if owns else 1.0)
+                present = (allocatable[r, i] > 0.0) & (request[r, i] > threshold)
+                fraction = used[r, i] / (allocatable[r, i] if present else 1.0)
                 fraction = fraction if fraction < 1.0 else 1.0
-                apart = fraction - total[i] / (count[i] if count[i] > 0.0 else 1.0)
-                spread[i] += apart * apart if owns else 0.0
+                difference = fraction - total[i] / (count[i] if count[i] > 0.0 else 1.0)
+                spread[i] += difference * difference if present else 0.0
         for i in range(score.shape[0]):
             spread[i] = np.sqrt(spread[i] / (count[i] if count[i] > 0.0 else 1.0))
     for i in range(score.shape[0]):
         deviation = np.abs(score[i] / 2.0) if count[i] == 2.0 else spread[i]
         balance = np.trunc((1.0 - (deviation if count[i] > 1.0 else 0.0)) * 100.0)
-        score[i] = balance if asked[i] > 0.0 else 0.0
+        score[i] = balance if request_sum[i] > 0.0 else 0.0
 
 
 @kernel
@@ -224,8 +224,8 @@ def worst_fit(used, allocatable, weight, largest, score):
         if weight[r] > 0.0 and largest[r] > 0.0:
             weights += weight[r]
             for i in range(score.shape[0]):
-                left = allocatable[r, i] - used[r, i]
-                score[i] += weight[r] * np.floor(FINE * (left if left > 0.0 else 0.0) / largest[r])
+                free = allocatable[r, i] - used[r, i]
+                score[i] += weight[r] * np.floor(FINE * (free if free > 0.0 else 0.0) / largest[r])
     for i in range(score.shape[0]):
         score[i] = np.floor(score[i] / max(weights, 1.0))
 
@@ -261,7 +261,7 @@ def dot_product(used, allocatable, weight, request, largest, score):
 
 
 @kernel
-def score_pairs(asked, allocatable, scoring, part, total):
+def score_pairs(inputs, allocatable, scoring, part, total):
     """Fill `total`, float64[M], with the weighted sum of the enabled scores.
 
     inputs : ScoreInputs
@@ -274,19 +274,19 @@ def score_pairs(asked, allocatable, scoring, part, total):
             continue
         weight, scalar = scoring.resource_weight[p], scoring.scalar
         if p == LEAST_ALLOCATED:
-            least_allocated(asked.nonzero, allocatable, asked.scored, weight, scalar, part)
+            least_allocated(inputs.scored_used, allocatable, inputs.scored, weight, scalar, part)
         elif p == MOST_ALLOCATED:
-            most_allocated(asked.nonzero, allocatable, asked.scored, weight, scalar, part)
+            most_allocated(inputs.scored_used, allocatable, inputs.scored, weight, scalar, part)
         elif p == REQUESTED_TO_CAPACITY:
             x, y = scoring.shape_x, scoring.shape_y
-            requested_to_capacity(asked.nonzero, allocatable, asked.scored, weight, scalar, x, y, part)
+            requested_to_capacity(inputs.scored_used, allocatable, inputs.scored, weight, scalar, x, y, part)
         elif p == BALANCED_ALLOCATION:
-            balanced_allocation(asked.held_used, allocatable, asked.held, scoring.balanced, scalar, part)
+            balanced_allocation(inputs.held_used, allocatable, inputs.held, scoring.balanced, scalar, part)
         elif p == BEST_FIT:
-            best_fit(asked.used, allocatable, weight, scoring.largest, part)
+            best_fit(inputs.used, allocatable, weight, scoring.largest, part)
         elif p == WORST_FIT:
-            worst_fit(asked.used, allocatable, weight, scoring.largest, part)
+            worst_fit(inputs.used, allocatable, weight, scoring.largest, part)
         else:
-            dot_product(asked.used, allocatable, weight, asked.request, scoring.largest, part)
+            dot_product(inputs.used, allocatable, weight, inputs.request, scoring.largest, part)
         for i in range(total.shape[0]):
             total[i] += plugin_weight * part[i]

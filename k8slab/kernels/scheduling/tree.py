@@ -15,30 +15,30 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import borrowing_kernel, inlined_kernel, kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.blocks import best_in_blocks, fill_blocks, move_node
-from k8slab.kernels.scheduling.encoded_scores import Points, are_whole, score_whole
-from k8slab.kernels.scheduling.fused_score import score_by_pair
+from k8slab.kernels.scheduling.encoded_scores import FixedPointScorer, is_fixed_point_exact, score_fixed_point
+from k8slab.kernels.scheduling.fused_score import score_fused
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus
 from k8slab.kernels.scheduling.lanes import (
     FANOUT,
     LANES,
-    OPEN,
     SAME,
-    carry_lanes,
+    UNRESOLVED,
     count_tied,
-    fetch,
-    highest,
     pick_first,
     pick_tied,
-    raise_lanes,
+    prefetch,
+    recompute_parent,
+    sibling_max,
+    update_parent,
 )
-from k8slab.kernels.scheduling.scores import Asked, score_pairs
+from k8slab.kernels.scheduling.scores import ScoreInputs, score_pairs
 
 
-class Tree(NamedTuple):
+class ScoreTree(NamedTuple):
     """The encoded scores of all nodes for all classes, under an 8-ary max-tree.
 
     Rows are split into strips of 64 classes, and the strips of eight siblings are adjacent. An update therefore reads
@@ -54,16 +54,16 @@ class Tree(NamedTuple):
     """
 
     best: npt.NDArray[Any]
-    few: npt.NDArray[np.uint8]
-    many: npt.NDArray[np.uint16]
+    low_ties: npt.NDArray[np.uint8]
+    high_ties: npt.NDArray[np.uint16]
     offset: Ints
     strips: int
-    was: npt.NDArray[Any]
-    had_few: npt.NDArray[np.uint8]
-    had_many: npt.NDArray[np.uint16]
+    old_best: npt.NDArray[Any]
+    old_low_ties: npt.NDArray[np.uint8]
+    old_high_ties: npt.NDArray[np.uint16]
 
 
-class Leaves(NamedTuple):
+class LeafInputs(NamedTuple):
     """The inputs from which leaf rows are computed.
 
     allocatable, requested : float64[N, R]
@@ -81,16 +81,16 @@ class Leaves(NamedTuple):
     allocatable: Floats
     requested: Floats
     request: Floats
-    most: Floats
+    max_request: Floats
     allowed: npt.NDArray[np.int32]
     kind: npt.NDArray[np.int32]
     bonus: Floats
-    like: npt.NDArray[np.int32]
-    points: Points
+    representative: npt.NDArray[np.int32]
+    fixed_point: FixedPointScorer
     gpus: Gpus | None = None
 
 
-class Classes(NamedTuple):
+class ClassColumns(NamedTuple):
     """All A pod classes, including those that have no column in the tree.
 
     column  : int32[A]       the class's tree column, or -1 if it uses the blocks
@@ -104,27 +104,27 @@ class Classes(NamedTuple):
 
 
 @inlined_kernel
-def _strip_of(tree, level, row, strip):
+def _strip_index(tree, level, row, strip):
     """Return the index in `best` of one strip of a row."""
     return (tree.offset[level] + (row & -FANOUT)) * tree.strips + strip * FANOUT + (row & (FANOUT - 1))
 
 
 @inlined_kernel
-def _score_by_pair(node, leaves, pair, points, tree):
+def _score_leaf_fused(node, leaves, fused, encoded, tree):
     """Fill a node's leaf row with the fused scorer. encoded : int32[C], scratch"""
-    like = leaves.like[node]
-    has, holds, extra, kind = leaves.allocatable[like], leaves.requested[node], leaves.bonus[like], leaves.kind[like]
-    request, first = leaves.request, _strip_of(tree, 0, node, 0)
-    if are_whole(has, holds, pair, leaves.points):
-        size = leaves.points.size[like]
-        score_whole(has, holds, request, extra, pair, leaves.points, leaves.allowed, kind, tree.best, first, size)
+    representative = leaves.representative[node]
+    allocatable, requested, bonus, kind = leaves.allocatable[representative], leaves.requested[node], leaves.bonus[representative], leaves.kind[representative]
+    request, first = leaves.request, _strip_index(tree, 0, node, 0)
+    if is_fixed_point_exact(allocatable, requested, fused, leaves.fixed_point):
+        size_class = leaves.fixed_point.size_class[representative]
+        score_fixed_point(allocatable, requested, request, bonus, fused, leaves.fixed_point, leaves.allowed, kind, tree.best, first, size_class)
         for r in range(request.shape[0]):
-            left = has[r] - holds[r]
-            if left < leaves.most[r] and r != pair.first and r != pair.second:
-                _clear_too_large(request[r], left, tree.best, first)
+            free = allocatable[r] - requested[r]
+            if free < leaves.max_request[r] and r != fused.first and r != fused.second:
+                _clear_too_large(request[r], free, tree.best, first)
     else:
-        score_by_pair(has, holds, request, extra, pair, points)
-        _write_row(node, leaves, points, tree.best, first)
+        score_fused(allocatable, requested, request, bonus, fused, encoded)
+        _write_row(node, leaves, encoded, tree.best, first)
     _clear_without_devices(leaves.gpus, node, tree.best, first)
 
 
@@ -132,206 +132,206 @@ def _score_by_pair(node, leaves, pair, points, tree):
 def _clear_without_devices(gpus: Gpus | None, node: int, best: npt.NDArray[Any], first: int) -> None:
     """Mark the classes for which a node lacks GPU devices as infeasible. first : the first strip of its row"""
     if gpus is not None:
-        _clear_too_large(gpus.want, gpus.limit[node], best, first)
+        _clear_too_large(gpus.request, gpus.limit[node], best, first)
 
 
-@borrowing_kernel
-def _clear_too_large(ask, left, best, first):
+@no_refcount_kernel
+def _clear_too_large(request, free, best, first):
     """Mark the classes that request more than `free` as infeasible. first : the first strip of the node's row"""
-    for strip in range(ask.shape[0] // LANES):
-        row, asked = best[first + strip * FANOUT], ask[strip * LANES : (strip + 1) * LANES]
+    for strip in range(request.shape[0] // LANES):
+        row, strip_request = best[first + strip * FANOUT], request[strip * LANES : (strip + 1) * LANES]
         for c in range(row.shape[0]):
-            row[c] = row[c] if (asked[c] <= left) | (asked[c] <= 0.0) else 0
+            row[c] = row[c] if (strip_request[c] <= free) | (strip_request[c] <= 0.0) else 0
 
 
-@borrowing_kernel
-def _write_row(node, leaves, points, best, first):
+@no_refcount_kernel
+def _write_row(node, leaves, encoded, best, first):
     """Write encoded scores to a node's leaf row, with 0 for infeasible classes. first : the row's first strip"""
-    for c in range(points.shape[0]):
-        best[first + c // LANES * FANOUT, c % LANES] = points[c] & leaves.allowed[leaves.kind[node], c]
+    for c in range(encoded.shape[0]):
+        best[first + c // LANES * FANOUT, c % LANES] = encoded[c] & leaves.allowed[leaves.kind[node], c]
     for r in range(leaves.request.shape[0]):
-        left = leaves.allocatable[node, r] - leaves.requested[node, r]
-        if left < leaves.most[r]:
-            _clear_too_large(leaves.request[r], left, best, first)
+        free = leaves.allocatable[node, r] - leaves.requested[node, r]
+        if free < leaves.max_request[r]:
+            _clear_too_large(leaves.request[r], free, best, first)
 
 
 @kernel
-def _score_by_kernels(node, leaves, scoring, points, wide, tree):
+def _score_leaf_general(node, leaves, scoring, encoded, buffers, tree):
     """Fill a node's leaf row with the general score kernels. buffers : float64[2 * R + 2, C], scratch"""
     request = leaves.request
     resources = request.shape[0]
-    used, can, part, total = wide[:resources], wide[resources : 2 * resources], wide[-2], wide[-1]
+    used, capacity, part, total = buffers[:resources], buffers[resources : 2 * resources], buffers[-2], buffers[-1]
     for r in range(resources):
-        has, holds = leaves.allocatable[node, r], leaves.requested[node, r]
-        for c in range(points.shape[0]):
-            can[r, c] = has
-            used[r, c] = holds + request[r, c]
-    score_pairs(Asked(used, request, used, request, used, request), can, scoring, part, total)
-    extra = leaves.bonus[node]
-    for c in range(points.shape[0]):
-        points[c] = np.int32(total[c] + extra) + 1
-    first = _strip_of(tree, 0, node, 0)
-    _write_row(node, leaves, points, tree.best, first)
+        allocatable, requested = leaves.allocatable[node, r], leaves.requested[node, r]
+        for c in range(encoded.shape[0]):
+            capacity[r, c] = allocatable
+            used[r, c] = requested + request[r, c]
+    score_pairs(ScoreInputs(used, request, used, request, used, request), capacity, scoring, part, total)
+    bonus = leaves.bonus[node]
+    for c in range(encoded.shape[0]):
+        encoded[c] = np.int32(total[c] + bonus) + 1
+    first = _strip_index(tree, 0, node, 0)
+    _write_row(node, leaves, encoded, tree.best, first)
     _clear_without_devices(leaves.gpus, node, tree.best, first)
 
 
 @inlined_kernel
-def _raise_family(tree, level, parent, strip, is_drawn):
+def _recompute_strip(tree, level, parent, strip, random_ties):
     """Recompute one strip of a parent from its eight children at `level`, and return whether it changed."""
-    rows, few, many, was, had = tree.best, tree.few, tree.many, tree.was, tree.had_few
-    child, row = _strip_of(tree, level, parent * FANOUT, strip), _strip_of(tree, level + 1, parent, strip)
-    if not is_drawn:
-        return raise_lanes(rows, child, row, None, 0, None, 0, None, None)
-    uncounted = tree.offset[1] * tree.strips
-    below, above = child - uncounted, row - uncounted
+    rows, low_ties, high_ties, old_best, old_ties = tree.best, tree.low_ties, tree.high_ties, tree.old_best, tree.old_low_ties
+    child, row = _strip_index(tree, level, parent * FANOUT, strip), _strip_index(tree, level + 1, parent, strip)
+    if not random_ties:
+        return recompute_parent(rows, child, row, None, 0, None, 0, None, None)
+    leaf_strips = tree.offset[1] * tree.strips
+    below, above = child - leaf_strips, row - leaf_strips
     if level == 0:
-        return raise_lanes(rows, child, row, None, 0, few, above, was, had)
+        return recompute_parent(rows, child, row, None, 0, low_ties, above, old_best, old_ties)
     if level == 1:
-        return raise_lanes(rows, child, row, few, below, few, above, None, None)
+        return recompute_parent(rows, child, row, low_ties, below, low_ties, above, None, None)
     if level == 2:
-        return raise_lanes(rows, child, row, few, below, many, above - few.shape[0], None, None)
-    return raise_lanes(rows, child, row, many, below - few.shape[0], many, above - few.shape[0], None, None)
+        return recompute_parent(rows, child, row, low_ties, below, high_ties, above - low_ties.shape[0], None, None)
+    return recompute_parent(rows, child, row, high_ties, below - low_ties.shape[0], high_ties, above - low_ties.shape[0], None, None)
 
 
 @inlined_kernel
-def _carry(tree, level, index, strip):
+def _update_strip(tree, level, index, strip):
     """Update one strip of a parent from the child that changed, and return whether it changed. Random ties only."""
-    rows, few, many, was, had_few, had_many = tree.best, tree.few, tree.many, tree.was, tree.had_few, tree.had_many
-    child, row = _strip_of(tree, level, index, strip), _strip_of(tree, level + 1, index // FANOUT, strip)
-    uncounted = tree.offset[1] * tree.strips
-    below, above = child - uncounted, row - uncounted
+    rows, low_ties, high_ties, old_best, old_low_ties, old_high_ties = tree.best, tree.low_ties, tree.high_ties, tree.old_best, tree.old_low_ties, tree.old_high_ties
+    child, row = _strip_index(tree, level, index, strip), _strip_index(tree, level + 1, index // FANOUT, strip)
+    leaf_strips = tree.offset[1] * tree.strips
+    below, above = child - leaf_strips, row - leaf_strips
     if level == 1:
-        told = carry_lanes(rows, child, row, was, few, below, had_few, few, above, had_few)
+        result = update_parent(rows, child, row, old_best, low_ties, below, old_low_ties, low_ties, above, old_low_ties)
     elif level == 2:
-        told = carry_lanes(rows, child, row, was, few, below, had_few, many, above - few.shape[0], had_many)
+        result = update_parent(rows, child, row, old_best, low_ties, below, old_low_ties, high_ties, above - low_ties.shape[0], old_high_ties)
     else:
-        fewer = below - few.shape[0]
-        told = carry_lanes(rows, child, row, was, many, fewer, had_many, many, above - few.shape[0], had_many)
-    if told == OPEN:
-        _raise_family(tree, level, index // FANOUT, strip, True)
-    return told != SAME
+        high_below = below - low_ties.shape[0]
+        result = update_parent(rows, child, row, old_best, high_ties, high_below, old_high_ties, high_ties, above - low_ties.shape[0], old_high_ties)
+    if result == UNRESOLVED:
+        _recompute_strip(tree, level, index // FANOUT, strip, True)
+    return result != SAME
 
 
 @inlined_kernel
-def raise_change(tree, node, is_drawn):
+def propagate(tree, node, random_ties):
     """Propagate a node's new leaf row toward the root, until an ancestor is unchanged."""
     for strip in range(tree.strips if tree.offset.shape[0] > 2 else 0):
         index, level = node // FANOUT, 1
-        changed = _raise_family(tree, 0, index, strip, is_drawn)
+        changed = _recompute_strip(tree, 0, index, strip, random_ties)
         while changed and level < tree.offset.shape[0] - 2:
-            if is_drawn:
-                changed = _carry(tree, level, index, strip)
+            if random_ties:
+                changed = _update_strip(tree, level, index, strip)
             else:
-                changed = _raise_family(tree, level, index // FANOUT, strip, False)
+                changed = _recompute_strip(tree, level, index // FANOUT, strip, False)
             index //= FANOUT
             level += 1
 
 
 @inlined_kernel
-def _count(tree, level, eight, c, best, is_drawn):
+def _count_ties(tree, level, sibling_group, c, best, random_ties):
     """Count the nodes under eight siblings that have the best score; the rows instead, unless ties are random."""
-    rows, few, many, lane = tree.best, tree.few, tree.many, c % LANES
-    first = _strip_of(tree, level, eight * FANOUT, c // LANES)
+    rows, low_ties, high_ties, lane = tree.best, tree.low_ties, tree.high_ties, c % LANES
+    first = _strip_index(tree, level, sibling_group * FANOUT, c // LANES)
     below = first - tree.offset[1] * tree.strips
-    if not is_drawn or level == 0:
+    if not random_ties or level == 0:
         return count_tied(rows, first, lane, best, None, 0)
     if level < 3:
-        return count_tied(rows, first, lane, best, few, below)
-    return count_tied(rows, first, lane, best, many, below - few.shape[0])
+        return count_tied(rows, first, lane, best, low_ties, below)
+    return count_tied(rows, first, lane, best, high_ties, below - low_ties.shape[0])
 
 
 @inlined_kernel
-def _pick(tree, level, parent, c, best, is_drawn, rank):
+def _pick_child(tree, level, parent, c, best, random_ties, rank):
     """Return the child of `parent` that contains the tied node with this rank, and the node's rank within it."""
-    rows, few, many, lane = tree.best, tree.few, tree.many, c % LANES
-    first = _strip_of(tree, level, parent * FANOUT, c // LANES)
+    rows, low_ties, high_ties, lane = tree.best, tree.low_ties, tree.high_ties, c % LANES
+    first = _strip_index(tree, level, parent * FANOUT, c // LANES)
     below = first - tree.offset[1] * tree.strips
-    if not is_drawn:
-        place = pick_first(rows, first, lane, best)
+    if not random_ties:
+        child = pick_first(rows, first, lane, best)
     elif level == 0:
-        place, rank = pick_tied(rows, first, lane, best, None, 0, rank)
+        child, rank = pick_tied(rows, first, lane, best, None, 0, rank)
     elif level < 3:
-        place, rank = pick_tied(rows, first, lane, best, few, below, rank)
+        child, rank = pick_tied(rows, first, lane, best, low_ties, below, rank)
     else:
-        place, rank = pick_tied(rows, first, lane, best, many, below - few.shape[0], rank)
-    return parent * FANOUT + place, rank
+        child, rank = pick_tied(rows, first, lane, best, high_ties, below - low_ties.shape[0], rank)
+    return parent * FANOUT + child, rank
 
 
 @inlined_kernel
-def _pick_top(tree, c, is_drawn, draw):
+def _pick_top(tree, c, random_ties, draw):
     """Return a class's best score, the top-level sibling group with the chosen node, and the node's rank in it."""
     top = tree.offset.shape[0] - 2
-    eights = (tree.offset[top + 1] - tree.offset[top]) // FANOUT
-    best = highest(tree.best, _strip_of(tree, top, 0, c // LANES), c % LANES)
-    for eight in range(1, eights):
-        best = max(best, highest(tree.best, _strip_of(tree, top, eight * FANOUT, c // LANES), c % LANES))
-    rank, eight = np.int64(0), np.int64(0)
-    if is_drawn:
-        many = np.int64(0)
-        for k in range(eights):
-            many += _count(tree, top, k, c, best, is_drawn)
-        rank = np.int64(draw * many)
-    while eight < eights - 1:
-        here = _count(tree, top, eight, c, best, is_drawn)
-        if rank < here:
+    sibling_groups = (tree.offset[top + 1] - tree.offset[top]) // FANOUT
+    best = sibling_max(tree.best, _strip_index(tree, top, 0, c // LANES), c % LANES)
+    for sibling_group in range(1, sibling_groups):
+        best = max(best, sibling_max(tree.best, _strip_index(tree, top, sibling_group * FANOUT, c // LANES), c % LANES))
+    rank, sibling_group = np.int64(0), np.int64(0)
+    if random_ties:
+        ties = np.int64(0)
+        for k in range(sibling_groups):
+            ties += _count_ties(tree, top, k, c, best, random_ties)
+        rank = np.int64(draw * ties)
+    while sibling_group < sibling_groups - 1:
+        count = _count_ties(tree, top, sibling_group, c, best, random_ties)
+        if rank < count:
             break
-        rank -= here
-        eight += 1
-    return best, eight, rank
+        rank -= count
+        sibling_group += 1
+    return best, sibling_group, rank
 
 
 @inlined_kernel
-def _fetch_family(tree, level, parent, leaves):
+def _prefetch_children(tree, level, parent, leaves):
     """Prefetch the data for an update of any of the eight children of `parent`.
 
     Call this after the loads that select the child, so that the prefetches do not delay them.
     """
-    first = _strip_of(tree, level, parent * FANOUT, 0) * LANES
+    first = _strip_index(tree, level, parent * FANOUT, 0) * LANES
     # The hardware prefetcher covers the rest of a long row.
     for k in range(min(tree.strips, 4) * FANOUT):
-        fetch(tree.best, first + k * LANES)
+        prefetch(tree.best, first + k * LANES)
     if level == 0:
         node, resources = parent * FANOUT, leaves.requested.shape[1]
-        for at in range(node * resources, (node + FANOUT) * resources, 8):
-            fetch(leaves.requested, at)
-        fetch(leaves.like, node)
+        for index in range(node * resources, (node + FANOUT) * resources, 8):
+            prefetch(leaves.requested, index)
+        prefetch(leaves.representative, node)
 
 
 @inlined_kernel
-def descend(tree, leaves, c, is_drawn, draw):
+def descend(tree, leaves, c, random_ties, draw):
     """Return the best node for a class, or -1. Ties go to the lowest row, or to the one that `draw` in [0, 1) picks."""
-    best, row, rank = _pick_top(tree, c, is_drawn, draw)
+    best, row, rank = _pick_top(tree, c, random_ties, draw)
     for level in range(tree.offset.shape[0] - 2, -1, -1):
-        family = row
-        row, rank = _pick(tree, level, family, c, best, is_drawn, rank)
+        parent = row
+        row, rank = _pick_child(tree, level, parent, c, best, random_ties, rank)
         if level < 2:
-            _fetch_family(tree, level, family, leaves)
+            _prefetch_children(tree, level, parent, leaves)
     return row if best > 0 else np.int64(-1)
 
 
 @kernel
-def fill_tree(tree, leaves, scoring, pair, alike, first, is_drawn):
+def fill_tree(tree, leaves, scoring, fused, node_group, first, random_ties):
     """Build the tree from the current cluster, scoring each group of identical nodes once.
 
     node_group : int32[N]  equal for nodes with equal leaf rows
     first      : int64[.]  one node of each group
     """
-    points, wide = _scratch(leaves.request)
+    encoded, buffers = _scratch(leaves.request)
     for i in range(first.shape[0]):
         if scoring is not None:
-            _score_by_kernels(first[i], leaves, scoring, points, wide, tree)
-        if pair is not None:
-            _score_by_pair(first[i], leaves, pair, points, tree)
-    for node in range(alike.shape[0]):
-        of, to = _strip_of(tree, 0, first[alike[node]], 0), _strip_of(tree, 0, node, 0)
-        if of != to:
+            _score_leaf_general(first[i], leaves, scoring, encoded, buffers, tree)
+        if fused is not None:
+            _score_leaf_fused(first[i], leaves, fused, encoded, tree)
+    for node in range(node_group.shape[0]):
+        source, target = _strip_index(tree, 0, first[node_group[node]], 0), _strip_index(tree, 0, node, 0)
+        if source != target:
             for strip in range(tree.strips):
                 for c in range(LANES):
-                    tree.best[to + strip * FANOUT, c] = tree.best[of + strip * FANOUT, c]
+                    tree.best[target + strip * FANOUT, c] = tree.best[source + strip * FANOUT, c]
     for level in range(tree.offset.shape[0] - 2):
         for parent in range((tree.offset[level + 1] - tree.offset[level]) // FANOUT):
             for strip in range(tree.strips):
-                _raise_family(tree, level, parent, strip, is_drawn)
+                _recompute_strip(tree, level, parent, strip, random_ties)
 
 
 @kernel
@@ -346,80 +346,80 @@ _DONE, _STOPPED, _UNSCORED, _FULL = 0, 1, 2, 3
 
 
 @inlined_kernel
-def _settle(node, tree, leaves, blocks, pair, is_drawn, points):
+def _update_node(node, tree, leaves, blocks, fused, random_ties, encoded):
     """Update the tree and blocks after a node's usage changed, without allocating memory. Return a status code."""
-    if points.shape[0]:
-        if pair is None:
+    if encoded.shape[0]:
+        if fused is None:
             return _UNSCORED
         # Numba prunes the call for None only if it is under its own test.
-        if pair is not None:
-            _score_by_pair(node, leaves, pair, points, tree)
-        raise_change(tree, node, is_drawn)
-    if blocks is not None and not move_node(blocks, node, leaves, pair):
+        if fused is not None:
+            _score_leaf_fused(node, leaves, fused, encoded, tree)
+        propagate(tree, node, random_ties)
+    if blocks is not None and not move_node(blocks, node, leaves, fused):
         return _FULL
     return _DONE
 
 
-@borrowing_kernel
-def _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draws, stops, chosen, points):
+@no_refcount_kernel
+def _place_until_interrupted(cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded):
     """Place pods from cursor[0] on, and return the status code that ended the loop. cursor[2] is the last changed node.
     """
-    is_drawn, seed, pod_row = draws
-    leaves_from, leavers = leaving
+    random_ties, seed, pod_row = tie_break
+    departed_before, departure_order = departures
     requested, request, column = leaves.requested, classes.request, classes.column
     while True:
-        pod = at[0]
-        if leaves_from.shape[0] and at[1] < leaves_from[pod] and pod < stop:
-            pod = leavers[at[1]]
-            at[1] += 1
+        pod = cursor[0]
+        if departed_before.shape[0] and cursor[1] < departed_before[pod] and pod < stop:
+            pod = departure_order[cursor[1]]
+            cursor[1] += 1
             node, c, sign = chosen[pod], pod_class[pod], -1.0
         elif pod == stop:
             return _DONE
         else:
             c, sign = pod_class[pod], 1.0
-            draw = draw01(seed, pod_row[pod]) if is_drawn else 0.0
+            draw = draw01(seed, pod_row[pod]) if random_ties else 0.0
             if column[c] >= 0:
-                node = descend(tree, leaves, column[c], is_drawn, draw)
+                node = descend(tree, leaves, column[c], random_ties, draw)
             else:
                 node = -1
                 if blocks is not None:
-                    share = leaves.points.share
-                    node = best_in_blocks(blocks, request, c, classes.allowed, pair, share, is_drawn, draw)
+                    mean_factor = leaves.fixed_point.mean_factor
+                    node = best_in_blocks(blocks, request, c, classes.allowed, fused, mean_factor, random_ties, draw)
             if node < 0 and stops[pod]:
                 return _STOPPED
             chosen[pod] = node
-            at[0] += 1
+            cursor[0] += 1
         if node >= 0:
-            at[2] = node
+            cursor[2] = node
             for r in range(requested.shape[1]):
                 requested[node, r] += sign * request[r, c]
             charge_gpus(leaves.gpus, pod, column[c], node, sign)
-            left = _settle(node, tree, leaves, blocks, pair, is_drawn, points)
-            if left != _DONE:
-                return left
+            status = _update_node(node, tree, leaves, blocks, fused, random_ties, encoded)
+            if status != _DONE:
+                return status
 
 
 @kernel
-def _finish(node, tree, leaves, blocks, scoring, pair, is_drawn, points, wide):
+def _finish_update(node, tree, leaves, blocks, scoring, fused, random_ties, encoded, buffers):
     """Complete the update of a node with the steps that allocate memory."""
     if scoring is not None:
-        _score_by_kernels(node, leaves, scoring, points, wide, tree)
-        raise_change(tree, node, is_drawn)
+        _score_leaf_general(node, leaves, scoring, encoded, buffers, tree)
+        propagate(tree, node, random_ties)
     if blocks is not None:
-        fill_blocks(blocks, leaves, pair)
+        fill_blocks(blocks, leaves, fused)
 
 
 @kernel
-def rescore(nodes, tree, leaves, blocks, scoring, pair, is_drawn):
+def rescore(nodes, tree, leaves, blocks, scoring, fused, random_ties):
     """Update the tree and blocks after the caller changed the usage of these nodes. nodes : int64[.]"""
-    points, wide = _scratch(leaves.request)
+    encoded, buffers = _scratch(leaves.request)
     for i in range(nodes.shape[0]):
-        if _settle(nodes[i], tree, leaves, blocks, pair, is_drawn, points) != _DONE:
-            _finish(nodes[i], tree, leaves, blocks, scoring, pair, is_drawn, points, wide)
+        if _update_node(nodes[i], tree, leaves, blocks, fused, random_ties, encoded) != _DONE:
+            _finish_update(nodes[i], tree, leaves, blocks, scoring, fused, random_ties, encoded, buffers)
 
 
 @kernel
-def place_by_tree(at, stop, pod_class, classes, tree, leaves, blocks, scoring, pair, leaving, draws, stops, chosen):
+def place_by_tree(cursor, stop, pod_class, classes, tree, leaves, blocks, scoring, fused, departures, tie_break, stops, chosen):
     """Place pods in order, keeping the tree, the blocks and node usage up to date.
 
     cursor     : int64[3]  the next pod, the next departure and a scratch node row; updated in place. cursor[0] ends
@@ -433,9 +433,9 @@ def place_by_tree(at, stop, pod_class, classes, tree, leaves, blocks, scoring, p
     stops      : bool[P]   return to the caller if this pod is unschedulable
     chosen     : int64[P]  output: node rows, -1 for unschedulable pods
     """
-    points, wide = _scratch(leaves.request)
+    encoded, buffers = _scratch(leaves.request)
     while True:
-        left = _run(at, stop, pod_class, classes, tree, leaves, blocks, pair, leaving, draws, stops, chosen, points)
-        if left <= _STOPPED:
+        status = _place_until_interrupted(cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded)
+        if status <= _STOPPED:
             return
-        _finish(at[2], tree, leaves, blocks, scoring, pair, draws[0], points, wide)
+        _finish_update(cursor[2], tree, leaves, blocks, scoring, fused, tie_break[0], encoded, buffers)

@@ -16,15 +16,15 @@ from k8slab.domain.devices import SLICING_LABEL, SPEC_LABEL
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema, is_scalar
 from k8slab.policies import plugins
-from k8slab.policies.filtering import Filtering
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import Decision, Score
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserFilter, UserScore
 
 if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.fused_score import FusedScorer
     from k8slab.kernels.scheduling.scores import Scoring
     from k8slab.policies.policy import Policy
 
@@ -32,7 +32,7 @@ _EXACT: Final = 2**53
 _BATCH_SECONDS: Final = 0.1
 
 # The index of each score plugin in the weights of kernels.scheduling.scores.Scoring.
-KERNEL_OF: Final[dict[type, int]] = {
+KERNEL_INDEX: Final[dict[type, int]] = {
     plugins.LeastAllocated: 0,
     plugins.MostAllocated: 1,
     plugins.RequestedToCapacityRatio: 2,
@@ -56,7 +56,7 @@ STATIC_FILTERS: Final = (
     plugins.GpuModelFit,
 )
 # Filters whose result also depends on the other pods in the cluster.
-OF_OTHER_PODS: Final = (plugins.NodePorts, plugins.PodTopologySpread, plugins.InterPodAffinity)
+INTER_POD_FILTERS: Final = (plugins.NodePorts, plugins.PodTopologySpread, plugins.InterPodAffinity)
 
 
 def is_static(item: Any) -> bool:
@@ -65,7 +65,7 @@ def is_static(item: Any) -> bool:
     return type(item) in STATIC_FILTERS or (isinstance(item, UserFilter) and item.plugin.static)
 
 
-def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) -> bool:
+def is_compiled_device_filter(item: object, policy: Policy, snapshot: SchedulingSnapshot) -> bool:
     """Return whether `kernels.scheduling.gpu_fit` implements this filter for the snapshot's nodes and pods."""
     if SLICING_LABEL in snapshot.nodes.labels:
         return False
@@ -75,13 +75,13 @@ def is_compiled_device_filter(item: object, policy: Policy, snapshot: Snapshot) 
     return type(item) is plugins.GpuDeviceFit
 
 
-def is_idle(item: object, snapshot: Snapshot) -> bool:
+def is_idle(item: object, snapshot: SchedulingSnapshot) -> bool:
     """Return whether a plugin has no effect on any of the snapshot's pods."""
     idle = getattr(item, "idle", None)
     return idle is not None and bool(idle(snapshot))
 
 
-def active_scores(policy: Policy, snapshot: Snapshot) -> list[tuple[Score, float]]:
+def active_scores(policy: Policy, snapshot: SchedulingSnapshot) -> list[tuple[Score, float]]:
     """Return the scores that can distinguish nodes, with NodeResourcesFit replaced by its strategy."""
     return [
         (score.strategy if isinstance(score, plugins.NodeResourcesFit) else score, weight)
@@ -91,7 +91,7 @@ def active_scores(policy: Policy, snapshot: Snapshot) -> list[tuple[Score, float
 
 
 @dataclass(frozen=True, eq=False)
-class Problem:
+class EncodedProblem:
     """The numeric inputs that the compiled paths share. Amounts are multiples of `units`.
 
     allocatable, requested, nonzero : float64[R, N]
@@ -111,7 +111,7 @@ class Problem:
     nonzero: Floats
     request: Floats
     held: Floats
-    gained: Floats
+    nonzero_request: Floats
     scored: Floats
     units: Ints
     adjusted: bool
@@ -119,26 +119,26 @@ class Problem:
     first: Ints
     bonus: Floats
     scoring: Scoring
-    highest: float
-    gpu_want: Ints | None = None
+    max_score: float
+    gpu_request: Ints | None = None
 
     @classmethod
-    def of(cls, policy: Policy, snapshot: Snapshot) -> Problem | None:
+    def from_snapshot(cls, policy: Policy, snapshot: SchedulingSnapshot) -> EncodedProblem | None:
         """Encode a snapshot. Return None if the amounts or scores are not exact integers in float64."""
         nodes, pods = snapshot.nodes, snapshot.pods
-        bonus = users_scores(policy, snapshot)
+        bonus = static_user_scores(policy, snapshot)
         if bonus is None:
             return None
-        pod_class, first = _classes(snapshot)
-        request, (held, gained, scored) = pods.requests[first], snapshot.incoming.amounts(first)
-        of_nodes = (nodes.allocatable, nodes.requested, snapshot.nonzero)
-        of_pods = (request.T, held.T, gained.T, scored.T)
-        units = _exact_units(of_nodes, of_pods, _may_go(policy, snapshot), _most_pods(nodes, pods))
+        pod_class, first = _pod_classes(snapshot)
+        request, (held, nonzero_request, scored) = pods.requests[first], snapshot.incoming.amounts(first)
+        node_amounts = (nodes.allocatable, nodes.requested, snapshot.nonzero)
+        pod_amounts = (request.T, held.T, nonzero_request.T, scored.T)
+        units = _exact_units(node_amounts, pod_amounts, _evictable_amounts(policy, snapshot), _max_pods_per_node(nodes, pods))
         if units is None:
             return None
-        alike = all(np.array_equal(request, other) for other in (held, gained, scored))
+        all_equal = all(np.array_equal(request, other) for other in (held, nonzero_request, scored))
         scores = active_scores(policy, snapshot)
-        highest = sum(weight * score.highest for score, weight in scores if not isinstance(score, UserScore))
+        max_score = sum(weight * score.highest for score, weight in scores if not isinstance(score, UserScore))
         allocatable = in_units(nodes.allocatable, units)
         return cls(
             allocatable=allocatable,
@@ -146,16 +146,16 @@ class Problem:
             nonzero=in_units(snapshot.nonzero, units),
             request=in_units(request.T, units),
             held=in_units(held.T, units),
-            gained=in_units(gained.T, units),
+            nonzero_request=in_units(nonzero_request.T, units),
             scored=in_units(scored.T, units),
             units=units,
-            adjusted=not alike or not np.array_equal(nodes.requested, snapshot.nonzero),
+            adjusted=not all_equal or not np.array_equal(nodes.requested, snapshot.nonzero),
             pod_class=pod_class,
             first=first,
             bonus=bonus,
             scoring=_scoring(scores, nodes.schema, allocatable),
-            highest=highest + float(bonus.max(initial=0.0)),
-            gpu_want=None if snapshot.devices is None else snapshot.devices.incoming.want[first],
+            max_score=max_score + float(bonus.max(initial=0.0)),
+            gpu_request=None if snapshot.devices is None else snapshot.devices.incoming.request[first],
         )
 
     @property
@@ -172,7 +172,7 @@ class Problem:
 # -- classes ------------------------------------------------------------------------
 
 
-def _classes(snapshot: Snapshot) -> tuple[npt.NDArray[np.int32], Ints]:
+def _pod_classes(snapshot: SchedulingSnapshot) -> tuple[npt.NDArray[np.int32], Ints]:
     """Return the class of each pod, int32[P], and one pod of each class, int64[C].
 
     Pods of a class have equal requests, tolerations, specs, GPU models and selector classes.
@@ -180,12 +180,12 @@ def _classes(snapshot: Snapshot) -> tuple[npt.NDArray[np.int32], Ints]:
     pods = snapshot.pods
     others = [pods.tolerations.codes, pods.specs.codes]
     others += [model_codes(pods)] if SPEC_LABEL in pods.labels else []
-    others += [snapshot.incoming.kin] if len(snapshot.incoming.kin) else []
+    others += [snapshot.incoming.selector_class] if len(snapshot.incoming.selector_class) else []
     varied = [codes for codes in others if (codes != codes[:1]).any()]
-    return grouped(np.column_stack([pods.requests, *varied]) if varied else pods.requests)
+    return group_equal_rows(np.column_stack([pods.requests, *varied]) if varied else pods.requests)
 
 
-def grouped(rows: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
+def group_equal_rows(rows: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group equal rows. Return the group of each row, int32[P], and the first row of each group, int64[G]."""
     from k8slab.kernels.groups import group_rows
 
@@ -194,7 +194,7 @@ def grouped(rows: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
     return group, first[: group_rows(to_read(rows), group, first)].copy()
 
 
-def by_spec(pods: PodColumns, first: Ints, key: Callable[[PodSpec], Any]) -> tuple[Ints, list[PodSpec]]:
+def group_by_spec(pods: PodColumns, first: Ints, key: Callable[[PodSpec], Any]) -> tuple[Ints, list[PodSpec]]:
     """Group classes by `key` of their spec. Return the group of each class, int64[C], and one spec per group."""
     numbers: dict[Any, int] = {}
     samples: list[PodSpec] = []
@@ -205,32 +205,32 @@ def by_spec(pods: PodColumns, first: Ints, key: Callable[[PodSpec], Any]) -> tup
     return np.array(codes, dtype=np.int64)[pods.specs.codes[first]], samples
 
 
-def sites(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
+def constraint_classes(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group pod classes by their node constraints.
 
     Returns the constraint class of each pod class, int32[C], and one pod of each constraint class, int64[S].
     """
 
-    def wishes(spec: PodSpec) -> Any:
-        wanted = (spec.node_name, spec.node_selector, spec.node_required, spec.node_preferred)
-        return (*wanted, spec.images, bool(spec.gates))
+    def node_constraints(spec: PodSpec) -> Any:
+        placement = (spec.node_name, spec.node_selector, spec.node_required, spec.node_preferred)
+        return (*placement, spec.images, bool(spec.gates))
 
-    wished, _ = by_spec(pods, first, wishes)
-    keys: list[npt.NDArray[Any]] = [pods.tolerations.codes[first], wished, model_codes(pods)[first]]
-    site, sample = grouped(np.column_stack(keys).astype(np.int64))
-    return site, first[sample]
+    constraint_codes, _ = group_by_spec(pods, first, node_constraints)
+    keys: list[npt.NDArray[Any]] = [pods.tolerations.codes[first], constraint_codes, model_codes(pods)[first]]
+    constraint_class, sample = group_equal_rows(np.column_stack(keys).astype(np.int64))
+    return constraint_class, first[sample]
 
 
-def allowed_nodes(policy: Policy, snapshot: Snapshot, pod: int) -> Mask:
+def allowed_nodes(policy: Policy, snapshot: SchedulingSnapshot, pod: int) -> Mask:
     """Return bool[N]: the nodes that pass the static filters for a pod. None pass if the pod is gated."""
     static = [item for item in policy.for_pod(snapshot.pods, pod).filters if is_static(item)]
-    return Filtering.of(static, Decision.on(snapshot, pod)).feasible & (not snapshot.pods.spec(pod).gates)
+    return FilterResult.compute(static, Decision.on(snapshot, pod)).feasible & (not snapshot.pods.spec(pod).gates)
 
 
 # -- amounts ------------------------------------------------------------------------
 
 
-def _most_pods(nodes: NodeColumns, pods: PodColumns) -> int:
+def _max_pods_per_node(nodes: NodeColumns, pods: PodColumns) -> int:
     """Return an upper bound on the number of these pods that one node can receive."""
     row = nodes.schema.index(PODS)
     if not len(pods) or pods.requests[:, row].min() < 1:
@@ -238,7 +238,7 @@ def _most_pods(nodes: NodeColumns, pods: PodColumns) -> int:
     return min(len(pods), int(nodes.allocatable[row].max(initial=0)))
 
 
-def _may_go(policy: Policy, snapshot: Snapshot) -> tuple[Ints, ...]:
+def _evictable_amounts(policy: Policy, snapshot: SchedulingSnapshot) -> tuple[Ints, ...]:
     """Return the amounts, int64[R, B] each, that preempting a bound pod can release; () without preemption."""
     if policy.post_filter is None or not len(snapshot.placed.pods):
         return ()
@@ -247,7 +247,7 @@ def _may_go(policy: Policy, snapshot: Snapshot) -> tuple[Ints, ...]:
 
 
 def _exact_units(
-    of_nodes: tuple[Ints, ...], of_pods: tuple[Ints, ...], going: tuple[Ints, ...], pods: int
+    node_amounts: tuple[Ints, ...], pod_amounts: tuple[Ints, ...], evictable: tuple[Ints, ...], pods: int
 ) -> Ints | None:
     """Return each resource's greatest common divisor, int64[R, 1], or None if float64 would not be exact.
 
@@ -258,13 +258,13 @@ def _exact_units(
 
     Every score is a ratio of amounts of one resource, so the unit does not affect it.
     """
-    both = [np.gcd.reduce(part, axis=1) for part in (*of_nodes, *of_pods, *going)]
-    units: Ints = np.maximum(np.gcd.reduce(np.array(both), axis=0), 1)
-    has = [part.max(axis=1, initial=0).astype(np.float64) for part in of_nodes]
-    asks = [part.max(axis=1, initial=0).astype(np.float64) for part in of_pods]
+    divisors = [np.gcd.reduce(part, axis=1) for part in (*node_amounts, *pod_amounts, *evictable)]
+    units: Ints = np.maximum(np.gcd.reduce(np.array(divisors), axis=0), 1)
+    node_max = [part.max(axis=1, initial=0).astype(np.float64) for part in node_amounts]
+    pod_max = [part.max(axis=1, initial=0).astype(np.float64) for part in pod_amounts]
     # Scores multiply amounts of at most one node plus one pod. Sums can grow beyond that.
-    multiplied = plugins.FINE * (has[0] + asks[0]) / units
-    summed = np.max(has, axis=0) + pods * np.max(asks, axis=0)
+    multiplied = plugins.FINE * (node_max[0] + pod_max[0]) / units
+    summed = np.max(node_max, axis=0) + pods * np.max(pod_max, axis=0)
     return units[:, None] if max(multiplied.max(), summed.max()) < _EXACT else None
 
 
@@ -276,7 +276,7 @@ def in_units(amounts: Ints, units: Ints) -> Floats:
 # -- scores -------------------------------------------------------------------------
 
 
-def users_scores(policy: Policy, snapshot: Snapshot) -> Floats | None:
+def static_user_scores(policy: Policy, snapshot: SchedulingSnapshot) -> Floats | None:
     """Return the weighted sum of the static user-defined scores, float64[N], or None if one is not an int32.
 
     Negative scores are shifted up uniformly, which keeps the ranking, because the trees reserve -1 for infeasible
@@ -301,9 +301,9 @@ def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocata
     shape, balanced = np.array([(0.0, 0.0)]), np.zeros(0, dtype=np.int64)
     for score, weight in scores:
         if isinstance(score, plugins.ResourceScore):
-            place = KERNEL_OF[type(score)]
-            weights[place] = weight
-            resource_weights[place] = score.weights(schema)
+            index = KERNEL_INDEX[type(score)]
+            weights[index] = weight
+            resource_weights[index] = score.weights(schema)
             if isinstance(score, plugins.RequestedToCapacityRatio):
                 shape = np.array(score.shape, dtype=np.float64) * (1.0, 10.0)
             if isinstance(score, plugins.BalancedAllocation):
@@ -322,24 +322,24 @@ def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocata
     )
 
 
-def pair_of(problem: Problem) -> Pair | None:
+def fused_scorer(problem: EncodedProblem) -> FusedScorer | None:
     """Return the fused two-resource scorer, or None if the scores have another form or the amounts are too large."""
     from k8slab.kernels.scheduling import scores as kernels
-    from k8slab.kernels.scheduling.fused_score import Pair
+    from k8slab.kernels.scheduling.fused_score import FusedScorer
 
-    scoring, of_use = problem.scoring, (kernels.LEAST_ALLOCATED, kernels.MOST_ALLOCATED)
+    scoring, allocation_plugins = problem.scoring, (kernels.LEAST_ALLOCATED, kernels.MOST_ALLOCATED)
     weight = scoring.plugin_weight
-    place = of_use[1] if weight[of_use[1]] else of_use[0]
-    of_balance = weight[kernels.BALANCED_ALLOCATION]
-    counted = [np.flatnonzero(scoring.resource_weight[place]).tolist()] if weight[place] else []
-    counted += [sorted(scoring.balanced.tolist())] if of_balance else []
-    rows = counted[0] if counted and counted[0] == counted[-1] else []
-    others = weight.sum() - weight[place] - of_balance
-    each = scoring.resource_weight[place][rows] if weight[place] else np.zeros(len(rows))
-    usable = len(rows) == 2 and not others and not scoring.scalar[rows].any() and each.max(initial=0.0) <= 1_000
+    index = allocation_plugins[1] if weight[allocation_plugins[1]] else allocation_plugins[0]
+    balance_weight = weight[kernels.BALANCED_ALLOCATION]
+    resource_sets = [np.flatnonzero(scoring.resource_weight[index]).tolist()] if weight[index] else []
+    resource_sets += [sorted(scoring.balanced.tolist())] if balance_weight else []
+    rows = resource_sets[0] if resource_sets and resource_sets[0] == resource_sets[-1] else []
+    other_weight = weight.sum() - weight[index] - balance_weight
+    resource_weights = scoring.resource_weight[index][rows] if weight[index] else np.zeros(len(rows))
+    usable = len(rows) == 2 and not other_weight and not scoring.scalar[rows].any() and resource_weights.max(initial=0.0) <= 1_000
     if not usable or problem.allocatable.max(initial=0.0) >= 2**40:
         return None
-    return Pair(rows[0], rows[1], place == of_use[0], np.array([weight[place], *each, of_balance]))
+    return FusedScorer(rows[0], rows[1], index == allocation_plugins[0], np.array([weight[index], *resource_weights, balance_weight]))
 
 
 # -- running ------------------------------------------------------------------------
@@ -354,13 +354,13 @@ def in_batches(
         stop = min(start + size, count)
         began = time.perf_counter()
         run((start, stop))
-        took = time.perf_counter() - began
+        elapsed = time.perf_counter() - began
         report(stop)
         start = stop
-        if took < _BATCH_SECONDS:
+        if elapsed < _BATCH_SECONDS:
             size *= 4
 
 
-def draws(pods: PodColumns, seed: int, ties: Ties) -> tuple[bool, Any, Ints]:
+def tie_break_args(pods: PodColumns, seed: int, ties: Ties) -> tuple[bool, Any, Ints]:
     """Return the kernels' tie-breaking arguments: (random, seed, pod rows)."""
     return ties == "random", np.uint64(seed), to_read(np.asarray(pods.rows, dtype=np.int64))

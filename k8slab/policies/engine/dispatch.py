@@ -19,23 +19,23 @@ from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import (
-    KERNEL_OF,
+    INTER_POD_FILTERS,
+    KERNEL_INDEX,
     NORMALIZED,
-    OF_OTHER_PODS,
-    Problem,
+    EncodedProblem,
     active_scores,
     is_compiled_device_filter,
     is_idle,
     is_static,
 )
 from k8slab.policies.engine.gpu import place_by_devices
-from k8slab.policies.engine.groups import Groups
-from k8slab.policies.engine.preemption import may_preempt, most_dry_runs
+from k8slab.policies.engine.groups import GroupedScan
+from k8slab.policies.engine.preemption import max_dry_runs, may_preempt
 from k8slab.policies.engine.routed_scan import RoutedScan
-from k8slab.policies.engine.stepwise import Run, place_stepwise
+from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.engine.tree import place_by_tree, tree_is_faster
 from k8slab.policies.results import Decisions, Path
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserScore
 
@@ -63,31 +63,31 @@ def place(
     progress: Callable[[int], None] | None,
     departures: Ints | None = None,
     search_start: int = 0,
-    beside: int = 0,
+    other_pods: int = 0,
 ) -> Decisions:
     """Place the pods by the requested path, or by the fastest one. See `Policy.place`."""
     if path not in (None, *get_args(Path)):
         raise InputError(f"path={path!r} is not valid: expected one of {', '.join(map(repr, get_args(Path)))}")
     report = progress or (lambda done: None)
     policy = policy.for_pods(pods).for_nodes(nodes)
-    run = Run(policy, policy.snapshot(nodes, pods), seed, ties, departures)
+    run = PlacementRun(policy, policy.snapshot(nodes, pods), seed, ties, departures)
     run.snapshot.search_start = search_start
-    small = len(pods) <= SMALL_PODS and len(pods) * len(nodes) <= SMALL_PAIRS and len(pods) + beside <= SMALL_TOTAL
-    if path == "stepwise" or (path is None and small and most_dry_runs(run) <= SMALL_DRY_RUNS):
+    small = len(pods) <= SMALL_PODS and len(pods) * len(nodes) <= SMALL_PAIRS and len(pods) + other_pods <= SMALL_TOTAL
+    if path == "stepwise" or (path is None and small and max_dry_runs(run) <= SMALL_DRY_RUNS):
         return place_stepwise(run, report)
     if len(policy.profiles) > 1:
         return _place_routed(run, path, report)
-    whole = policy.sampling is None
-    devices_asked = path in (None, "scan") and whole and departures is None
-    by_devices = place_by_devices(run, report) if devices_asked else None
+    all_nodes = policy.sampling is None
+    try_devices = path in (None, "scan") and all_nodes and departures is None
+    by_devices = place_by_devices(run, report) if try_devices else None
     if by_devices is not None:
         return by_devices
-    reason = _cannot_scan(policy, run.snapshot) or _cannot_see_off(run)
-    problem = None if reason else Problem.of(policy, run.snapshot)
+    reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
+    problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
         reason = no_tree = reason or "its scores or amounts are not exact in float64"
     else:
-        no_tree = _cannot_use_tree(problem, run) if whole else _SAMPLED
+        no_tree = _cannot_use_tree(problem, run) if all_nodes else _SAMPLED
     if (path == "tree" and no_tree) or (path in ("scan", "groups") and reason):
         others = "path='stepwise'" if reason else "path='groups', path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {no_tree}. Use {others}.")
@@ -95,20 +95,20 @@ def place(
         return place_stepwise(run, report)
     if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, ties)):
         return place_by_tree(problem, run, report)
-    groups = Groups(problem, run)
-    refusal = "pods depart during placement" if departures is not None else groups.refusal() if whole else _SAMPLED
-    if path == "groups" and refusal:
+    groups = GroupedScan(problem, run)
+    no_groups = "pods depart during placement" if departures is not None else groups.unsupported_reason() if all_nodes else _SAMPLED
+    if path == "groups" and no_groups:
         others = "path='scan' or path='stepwise'"
-        raise InputError(f"policy {policy.name!r} cannot use path 'groups': {refusal}. Use {others}.")
-    if path == "groups" or (path is None and not refusal and groups.pays_off()):
+        raise InputError(f"policy {policy.name!r} cannot use path 'groups': {no_groups}. Use {others}.")
+    if path == "groups" or (path is None and not no_groups and groups.pays_off()):
         return groups.place_by_groups(report)
     return groups.place_all(report)
 
 
-def _place_routed(run: Run, path: Path | None, report: Callable[[int], None]) -> Decisions:
+def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> Decisions:
     """Place pods of several profiles: by a compiled scan if every profile allows one."""
-    compilable = not (_cannot_see_off(run) or any(_cannot_scan(one, run.snapshot) for one in run.policy.profiles))
-    scan = RoutedScan.of(run) if compilable and path in (None, "scan") else None
+    compilable = not (_cannot_apply_departures(run) or any(_cannot_scan(profile, run.snapshot) for profile in run.policy.profiles))
+    scan = RoutedScan.from_run(run) if compilable and path in (None, "scan") else None
     if scan is not None:
         return scan.place_all(report)
     if path is not None:
@@ -116,42 +116,42 @@ def _place_routed(run: Run, path: Path | None, report: Callable[[int], None]) ->
     return place_stepwise(run, report)
 
 
-def _cannot_see_off(run: Run) -> str:
+def _cannot_apply_departures(run: PlacementRun) -> str:
     if run.departures is not None and may_preempt(run).any():
         return "pod departures are combined with preemption"
     return ""
 
 
-def _cannot_scan(policy: Policy, snapshot: Snapshot) -> str:
+def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     """Return the reason why no compiled path supports the policy on this snapshot, or ""."""
     if not policy.checks_fit:
         return "it has no NodeResourcesFit filter"
     if len(snapshot.nominated.pods):
         return "a pending pod has a nominated node"
-    if policy.sampling is not None and _narrows(snapshot):
+    if policy.sampling is not None and _selects_by_name(snapshot):
         return "it samples nodes, and a pod's node affinity selects nodes by name"
     seen: set[type] = set()
     for item in policy.filters:
-        known = type(item) in (plugins.NodeResourcesFit, *OF_OTHER_PODS) and type(item) not in seen
+        known = type(item) in (plugins.NodeResourcesFit, *INTER_POD_FILTERS) and type(item) not in seen
         if not (known or is_static(item) or is_compiled_device_filter(item, policy, snapshot)):
             return f"filter {item.name!r} depends on more than static node attributes"
         seen.add(type(item))
     return _cannot_score(policy, snapshot)
 
 
-def _narrows(snapshot: Snapshot) -> bool:
+def _selects_by_name(snapshot: SchedulingSnapshot) -> bool:
     """Return whether any pod's required node affinity selects nodes by name."""
     required = [spec.node_required or () for spec in snapshot.pods.specs.values]
     return any(rule.key == "metadata.name" for terms in required for term in terms for rule in term.fields)
 
 
-def _cannot_score(policy: Policy, snapshot: Snapshot) -> str:
+def _cannot_score(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     seen: set[type] = set()
     for score, weight in active_scores(policy, snapshot):
         if isinstance(score, UserScore):
             if not score.plugin.static or score.normalizing is not None:
                 return f"score {score.name!r} depends on more than static node attributes"
-        elif type(score) not in (*KERNEL_OF, *_SCANNED) or type(score) in seen:
+        elif type(score) not in (*KERNEL_INDEX, *_SCANNED) or type(score) in seen:
             return f"score {score.name!r} has no kernel"
         if weight != int(weight):
             return f"weight {weight} of {score.name!r} is not an integer"
@@ -159,30 +159,30 @@ def _cannot_score(policy: Policy, snapshot: Snapshot) -> str:
     return ""
 
 
-def may_look_node_by_node(policy: Policy, snapshot: Snapshot) -> bool:
+def is_node_local(policy: Policy, snapshot: SchedulingSnapshot) -> bool:
     """Return whether the policy can evaluate nodes independently, for pods without inter-pod constraints."""
     if policy.for_nodes(snapshot.nodes).sampling is not None:
         return False
-    return not (_cannot_scan(policy, snapshot) or _ignores(policy))
+    return not (_cannot_scan(policy, snapshot) or _ignored_resources_reason(policy))
 
 
-def _cannot_use_tree(problem: Problem, run: Run) -> str:
+def _cannot_use_tree(problem: EncodedProblem, run: PlacementRun) -> str:
     """Return the reason why a policy that supports the scan does not support the tree, or ""."""
     if problem.adjusted:
         return "a pod is charged or scored with amounts other than its requests"
-    return _ignores(run.policy) or _compares(run.policy, run.snapshot)
+    return _ignored_resources_reason(run.policy) or _cross_node_reason(run.policy, run.snapshot)
 
 
-def _ignores(policy: Policy) -> str:
+def _ignored_resources_reason(policy: Policy) -> str:
     for item in policy.filters:
         if isinstance(item, plugins.NodeResourcesFit) and (item.ignored or item.ignored_groups):
             return f"filter {item.name!r} ignores resources"
     return ""
 
 
-def _compares(policy: Policy, snapshot: Snapshot) -> str:
+def _cross_node_reason(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     for item in policy.filters:
-        if type(item) in OF_OTHER_PODS and not is_idle(item, snapshot):
+        if type(item) in INTER_POD_FILTERS and not is_idle(item, snapshot):
             return f"filter {item.name!r} depends on other pods"
     for score, _ in active_scores(policy, snapshot):
         if type(score) in _SCANNED:

@@ -9,10 +9,10 @@ import numpy as np
 
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.policies import plugins
-from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.results import Decisions
 
-_PLAIN: Final = (
+_SUPPORTED_FILTERS: Final = (
     plugins.NodeUnschedulable,
     plugins.NodeName,
     plugins.TaintToleration,
@@ -23,12 +23,12 @@ _PLAIN: Final = (
     plugins.InterPodAffinity,
     plugins.GpuModelFit,
 )
-_COUNTED: Final = {CPU, MEMORY, PODS, GPU}
+_SUPPORTED_RESOURCES: Final = {CPU, MEMORY, PODS, GPU}
 
 
-def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | None:
+def place_by_devices(run: PlacementRun, report: Callable[[int], None]) -> Decisions | None:
     """Place all pods as `place_stepwise` would. Return None, and change nothing, if this path does not apply."""
-    if not _can(run):
+    if not _is_supported(run):
         return None
     from k8slab.kernels.scheduling import gpu
 
@@ -37,9 +37,9 @@ def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | Non
     free = columns.allocatable - columns.requested
     if (free < 0).any():
         return None
-    nodes = gpu.Nodes(*(column.copy() for column in table.nodes))
+    nodes = gpu.GpuNodes(*(column.copy() for column in table.nodes))
     nodes.memory[:] = free[columns.schema.index(MEMORY)]
-    placed = gpu.Placed(*(np.zeros(len(pods), dtype=np.int64) for _ in gpu.Placed._fields))
+    placed = gpu.GpuPlacement(*(np.zeros(len(pods), dtype=np.int64) for _ in gpu.GpuPlacement._fields))
     score: Any = run.policy.scores[0][0]
     gpu.place(
         getattr(gpu, score.kernel), nodes, table.shapes, table.incoming_shapes,
@@ -47,8 +47,8 @@ def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | Non
         gpu.scratch_for(nodes, table.shapes, len(pods)), np.zeros(607, dtype=np.uint64), np.zeros(2, dtype=np.int64),
         placed,
     )
-    came = np.bincount(placed.node[placed.node >= 0], minlength=len(columns))
-    if (came > free[columns.schema.index(PODS)]).any():
+    pods_per_node = np.bincount(placed.node[placed.node >= 0], minlength=len(columns))
+    if (pods_per_node > free[columns.schema.index(PODS)]).any():
         return None  # The kernel ignores the pod limit, which many small pods can exceed.
     run.chosen[:] = placed.node
     report(len(pods))
@@ -57,24 +57,24 @@ def place_by_devices(run: Run, report: Callable[[int], None]) -> Decisions | Non
     return Decisions(run.chosen, "scan", devices=devices)
 
 
-def _can(run: Run) -> bool:
+def _is_supported(run: PlacementRun) -> bool:
     policy, snapshot = run.policy, run.snapshot
     devices = [item for item in policy.filters if type(item) is plugins.GpuDevices]
     others = {type(item) for item in policy.filters if type(item) is not plugins.GpuDevices}
-    if len(devices) != 1 or not others <= set(_PLAIN) or plugins.NodeResourcesFit not in others:
+    if len(devices) != 1 or not others <= set(_SUPPORTED_FILTERS) or plugins.NodeResourcesFit not in others:
         return False
     if len(policy.scores) != 1 or type(policy.scores[0][0]) not in plugins.GPU_SCORES or run.ties != "lowest":
         return False
     score, weight = policy.scores[0]
     if weight <= 0 or devices[0].choice != plugins.GpuDevices.for_score(score).choice or snapshot.devices is None:
         return False
-    return policy.post_filter is None and not snapshot.devices.slicing and _plain(run)
+    return policy.post_filter is None and not snapshot.devices.slicing and _is_unconstrained(run)
 
 
-def _plain(run: Run) -> bool:
+def _is_unconstrained(run: PlacementRun) -> bool:
     """Return whether nodes and pods have no constraints other than resources, GPU models and labels."""
     nodes, pods = run.snapshot.nodes, run.snapshot.pods
-    alike = nodes.alive.all() and not nodes.state.any() and not any(nodes.taints.values)
-    plain = (pods.specs.codes < 0).all() and not nodes.bound_specs and not len(run.snapshot.nominated.pods)
-    one = (pods.requests[:, nodes.schema.index(PODS)] == 1).all()
-    return bool(alike and plain and one and set(nodes.schema.names) <= _COUNTED)
+    plain_nodes = nodes.alive.all() and not nodes.state.any() and not any(nodes.taints.values)
+    plain_pods = (pods.specs.codes < 0).all() and not nodes.bound_specs and not len(run.snapshot.nominated.pods)
+    single_slot = (pods.requests[:, nodes.schema.index(PODS)] == 1).all()
+    return bool(plain_nodes and plain_pods and single_slot and set(nodes.schema.names) <= _SUPPORTED_RESOURCES)

@@ -13,38 +13,38 @@ from dataclasses import replace
 
 import numpy as np
 
-from k8slab.policies.engine.compiled import Problem
+from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.engine.scan import Scan
-from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.stepwise import PlacementRun
 
 
 class RoutedScan(Scan):
     """A scan that uses, for each pod, the tables of the scan of its profile."""
 
-    def __init__(self, scans: Sequence[Scan], run: Run) -> None:
+    def __init__(self, scans: Sequence[Scan], run: PlacementRun) -> None:
         super().__init__(scans[0]._problem, run)
         self._scans = scans
         self._profile = run.policy.profile_indices(run.snapshot.pods)
         self._segment_ends = [*(np.flatnonzero(np.diff(self._profile)) + 1).tolist(), len(self._profile)]
-        self._stops &= np.array([one.post_filter is not None for one in run.policy.profiles])[self._profile]
+        self._stops &= np.array([profile.post_filter is not None for profile in run.policy.profiles])[self._profile]
 
     @classmethod
-    def of(cls, run: Run) -> RoutedScan | None:
+    def from_run(cls, run: PlacementRun) -> RoutedScan | None:
         """Return the scan of a run, or None if a profile's scores are not exact in float64."""
         scans = []
         for profile in run.policy.profiles:
             view = copy(run)
             # The resource units depend on whether pods can be evicted, and must agree between profiles.
             view.policy = replace(profile, post_filter=run.policy.post_filter)
-            problem = Problem.of(view.policy, run.snapshot)
+            problem = EncodedProblem.from_snapshot(view.policy, run.snapshot)
             if problem is None:
                 return None
             scans.append(Scan(problem, view))
         return cls(scans, run)
 
-    def enter(self, start: int, stop: int) -> None:
+    def load_segment(self, start: int, stop: int) -> None:
         for scan in self._scans:
-            scan.enter(start, stop)
+            scan.load_segment(start, stop)
 
     def _advance(self, start: int, stop: int) -> int:
         while start < stop:
@@ -57,8 +57,8 @@ class RoutedScan(Scan):
 
     def _select_profile(self, start: int, end: int) -> None:
         scan = self._scans[self._profile[start]]
-        self._problem, self._classes, self._sites = scan._problem, scan._classes, scan._sites
-        self._related, self._relations, self._sample = scan._related, scan._relations, scan._sample
+        self._problem, self._classes, self._static = scan._problem, scan._classes, scan._static
+        self._encoder, self._inter_pod, self._sample = scan._encoder, scan._inter_pod, scan._sample
         # All profiles continue from the same position in the node list.
         if self._sample is not None:
             self._sample.next[0] = self._snapshot.search_start

@@ -18,95 +18,95 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import (
-    Problem,
+    EncodedProblem,
     active_scores,
     allowed_nodes,
-    by_spec,
-    draws,
+    constraint_classes,
+    group_by_spec,
     in_batches,
     in_units,
-    sites,
+    tie_break_args,
 )
-from k8slab.policies.engine.preemption import Preemptions, may_preempt
-from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.preemption import BatchPreemptor, may_preempt
+from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.plugins import Decision
-from k8slab.policies.plugins.inter_pod_affinity import Neighbour, Neighbours
-from k8slab.policies.plugins.pod_topology_spread import Spread, Spreads
+from k8slab.policies.plugins.inter_pod_affinity import AffinityState, TermCount
+from k8slab.policies.plugins.pod_topology_spread import SpreadCount, SpreadState
 from k8slab.policies.results import Decisions
-from k8slab.policies.snapshot import Crowd, Snapshot
+from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.inter_pod import Relations
+    from k8slab.kernels.scheduling.inter_pod import InterPodTables
     from k8slab.kernels.scheduling.sampling import Sample
-    from k8slab.kernels.scheduling.scan import Classes, Load, Sites
+    from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses, StaticTables
     from k8slab.policies.policy import Policy
 
-SITE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
-_NO_SPREADS: Final = Spreads((), (), np.zeros(0, dtype=np.bool_))
-_NOBODY: Final = Neighbours()
+STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
+_NO_SPREADS: Final = SpreadState((), (), np.zeros(0, dtype=np.bool_))
+_NO_AFFINITY: Final = AffinityState()
 Row = tuple[int, ...]
 
 
 class Scan:
     """The arrays of the scan kernel for one run."""
 
-    def __init__(self, problem: Problem, run: Run) -> None:
+    def __init__(self, problem: EncodedProblem, run: PlacementRun) -> None:
         self._problem = problem
         self._run = run
         self._snapshot = run.snapshot
-        self._site, self._samples = sites(run.snapshot.pods, problem.first)
-        related = Related(run.policy, run.snapshot, problem.first)
-        self._relations, self._classes = related.relations(), related.classes(problem)
-        self._related = related
-        if problem.gpu_want is not None:
-            run.gpus = run.snapshot.devices.compiled(problem.gpu_want)
-        self._load = self._read_load()
-        self._draws = draws(run.snapshot.pods, run.seed, run.ties)
+        self._constraint_class, self._samples = constraint_classes(run.snapshot.pods, problem.first)
+        encoder = InterPodEncoder(run.policy, run.snapshot, problem.first)
+        self._inter_pod, self._classes = encoder.tables(), encoder.classes(problem)
+        self._encoder = encoder
+        if problem.gpu_request is not None:
+            run.gpus = run.snapshot.devices.compiled(problem.gpu_request)
+        self._usage = self._read_usage()
+        self._tie_break = tie_break_args(run.snapshot.pods, run.seed, run.ties)
         self._stops = may_preempt(run)
         self._sample = _sample(run)
-        self._left = np.zeros(1, dtype=np.int64)
-        self._preemptions: Preemptions | None = None
+        self._departed = np.zeros(1, dtype=np.int64)
+        self._preemptions: BatchPreemptor | None = None
 
     # -- Static tables -------------------------------------------------------------
 
-    def stretches(self) -> Sequence[tuple[int, int]]:
+    def segments(self) -> Sequence[tuple[int, int]]:
         """Return the (start, stop) ranges of pods whose static tables fit in memory together."""
-        most = max(1, SITE_BYTES // (25 * max(self._problem.nodes, 1)))
+        limit = max(1, STATIC_TABLE_BYTES // (25 * max(self._problem.nodes, 1)))
         pods = len(self._problem.pod_class)
-        if len(self._samples) <= most:
+        if len(self._samples) <= limit:
             return [(0, pods)]
-        starts, there = [0], set[int]()
-        for pod, site in enumerate(self._site[self._problem.pod_class].tolist()):
-            if site not in there and len(there) == most:
+        starts, in_segment = [0], set[int]()
+        for pod, constraint_class in enumerate(self._constraint_class[self._problem.pod_class].tolist()):
+            if constraint_class not in in_segment and len(in_segment) == limit:
                 starts.append(pod)
-                there.clear()
-            there.add(site)
+                in_segment.clear()
+            in_segment.add(constraint_class)
         return list(zip(starts, [*starts[1:], pods], strict=True))
 
-    def enter(self, start: int, stop: int) -> None:
+    def load_segment(self, start: int, stop: int) -> None:
         """Compute the static tables for the pods of one segment."""
-        here = np.unique(self._site[self._problem.pod_class[start:stop]])
-        rows, self._sites = _described(self._run, self._problem, self._samples[here].tolist())
-        of_site = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
-        of_site[:, here] = rows
-        self._classes.key[:4] = of_site[:, self._site]
+        present = np.unique(self._constraint_class[self._problem.pod_class[start:stop]])
+        rows, self._static = _static_tables(self._run, self._problem, self._samples[present].tolist())
+        class_rows = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
+        class_rows[:, present] = rows
+        self._classes.key[:4] = class_rows[:, self._constraint_class]
 
     # -- Placement -----------------------------------------------------------------
 
     def place_all(self, report: Callable[[int], None]) -> Decisions:
         """Place all pods by scanning all nodes or the policy's sample, preempting where the policy allows it."""
-        for start, stop in self.stretches():
-            self.enter(start, stop)
+        for start, stop in self.segments():
+            self.load_segment(start, stop)
             in_batches(start, stop, self.place, report)
         return self._run.decisions("scan")
 
-    def place(self, part: tuple[int, int]) -> None:
+    def place(self, span: tuple[int, int]) -> None:
         """Place the pods in the range (start, stop)."""
-        start, stop = part
+        start, stop = span
         while start < stop:
             start = self._advance(start, stop)
             if start < stop:
-                self._hand_over(start)
+                self._preempt(start)
                 start += 1
 
     def _advance(self, start: int, stop: int) -> int:
@@ -115,104 +115,104 @@ class Scan:
         from k8slab.kernels.scheduling import scan as kernels
 
         problem, run = self._problem, self._run
-        given = (
+        args = (
             (start, stop),
-            self._left,
+            self._departed,
             problem.pod_class,
             problem.allocatable,
-            self._load,
+            self._usage,
             self._classes,
-            self._sites,
-            self._relations,
+            self._static,
+            self._inter_pod,
             problem.scoring,
-            run.leaving,
-            self._draws,
+            run.departure_schedule,
+            self._tie_break,
             self._stops,
         )
         if self._sample is None:
-            return int(kernels.place_by_scan(*given, run.chosen))
-        reached = int(sampling.place_by_sample(*given, self._sample, run.chosen))
+            return int(kernels.place_by_scan(*args, run.chosen))
+        reached = int(sampling.place_by_sample(*args, self._sample, run.chosen))
         run.snapshot.search_start = int(self._sample.next[0])
         return reached
 
-    def _hand_over(self, pod: int) -> None:
+    def _preempt(self, pod: int) -> None:
         """Attempt preemption for a pod, and apply the result to the kernel's arrays."""
         if self._preemptions is None:
-            self._preemptions = Preemptions(self._run, self._problem, self._is_alone)
+            self._preemptions = BatchPreemptor(self._run, self._problem, self._is_resource_only)
         change = self._preemptions.place(pod)
         if change is None:
             return
         node = change.node_row
-        self._load.requested[:, node] = self._preemptions.requested[node] // self._problem.units[:, 0]
+        self._usage.requested[:, node] = self._preemptions.requested[node] // self._problem.units[:, 0]
         slots: list[tuple[int, int]] = []
-        if self._classes.adjusted or len(self._load.ports) or len(self._load.totals):
+        if self._classes.adjusted or len(self._usage.ports) or len(self._usage.totals):
             for victim in change.victims:
-                crowd = self._snapshot.bound if victim.bound else self._snapshot.incoming
-                slots += self._count(crowd, victim.row, node, -1)
-            slots += self._count(self._snapshot.incoming, pod, node, 1)
-        self._changed(node, slots)
+                pod_set = self._snapshot.bound if victim.bound else self._snapshot.incoming
+                slots += self._count_pod(pod_set, victim.row, node, -1)
+            slots += self._count_pod(self._snapshot.incoming, pod, node, 1)
+        self._on_preemption(node, slots)
 
-    def _changed(self, node: int, slots: list[tuple[int, int]]) -> None:
+    def _on_preemption(self, node: int, slots: list[tuple[int, int]]) -> None:
         """Hook for subclasses: preemption changed a node's usage and the counts in these (counter, slot) pairs."""
 
-    def _is_alone(self, pod: int) -> bool:
+    def _is_resource_only(self, pod: int) -> bool:
         """Return whether only resources, and no inter-pod constraint, currently restrict the pod."""
-        from k8slab.kernels.scheduling.inter_pod import AWAY, CONFLICTING, HARD, WANTED
-        from k8slab.kernels.scheduling.scan import KIN_KEY, PORTS_KEY
+        from k8slab.kernels.scheduling.inter_pod import AFFINITY, ANTI_AFFINITY, CONFLICTING_PORTS, HARD_SPREAD
+        from k8slab.kernels.scheduling.scan import PORTS_KEY, SELECTOR_KEY
 
-        if not (len(self._load.ports) or len(self._load.totals)):
+        if not (len(self._usage.ports) or len(self._usage.totals)):
             return True
-        start, key = self._relations.start, self._classes.key[:, self._problem.pod_class[pod]]
-        kin, port = key[KIN_KEY], key[PORTS_KEY]
-        lists = ((HARD, kin), (WANTED, kin), (CONFLICTING, port))
-        if any(start[table, place] < start[table, place + 1] for table, place in lists):
+        start, key = self._inter_pod.start, self._classes.key[:, self._problem.pod_class[pod]]
+        selector_class, port = key[SELECTOR_KEY], key[PORTS_KEY]
+        lists = ((HARD_SPREAD, selector_class), (AFFINITY, selector_class), (CONFLICTING_PORTS, port))
+        if any(start[table, index] < start[table, index + 1] for table, index in lists):
             return False
-        away = self._relations.rows[start[AWAY, kin] : start[AWAY, kin + 1], 0]
-        return not self._load.totals[away].any()
+        anti_affinity = self._inter_pod.rows[start[ANTI_AFFINITY, selector_class] : start[ANTI_AFFINITY, selector_class + 1], 0]
+        return not self._usage.totals[anti_affinity].any()
 
-    def _count(self, crowd: Crowd, row: int, node: int, by: int) -> list[tuple[int, int]]:
+    def _count_pod(self, pod_set: PodSet, row: int, node: int, sign: int) -> list[tuple[int, int]]:
         """Update NonZeroRequested, ports and counters for an added or removed pod. Return the changed slots."""
-        load, slots = self._load, []
-        load.nonzero[:, node] += by * (crowd.nonzero(row) // self._problem.units[:, 0])
-        load.ports[self._snapshot.port_rows(crowd.pods.spec(row)), node] = by > 0
-        for number, gain in self._related.gains(int(crowd.kin[row])) if len(load.totals) else ():
-            layout, first, _ = self._relations.counter[number].tolist()
-            slot = self._relations.layout[layout, node]
+        usage, slots = self._usage, []
+        usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
+        usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
+        for number, increment in self._encoder.increments(int(pod_set.selector_class[row])) if len(usage.totals) else ():
+            layout, first, _ = self._inter_pod.counter[number].tolist()
+            slot = self._inter_pod.layout[layout, node]
             if slot > 0:
-                load.amounts[first + slot] += by * gain
-                load.totals[number] += by * gain
+                usage.counts[first + slot] += sign * increment
+                usage.totals[number] += sign * increment
                 slots.append((number, int(slot)))
         return slots
 
-    def _read_load(self) -> Load:
-        from k8slab.kernels.scheduling.scan import Load
+    def _read_usage(self) -> NodeUsage:
+        from k8slab.kernels.scheduling.scan import NodeUsage
 
         snapshot, units = self._snapshot, self._problem.units
         amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]
-        return Load(
+        return NodeUsage(
             requested=in_units(snapshot.nodes.requested, units),
             nonzero=in_units(snapshot.nonzero, units),
             ports=snapshot.ports.copy(),
-            amounts=np.concatenate([np.zeros(0, dtype=np.int64), *amounts]),
-            totals=np.array([part.sum() for part in amounts], dtype=np.int64),
+            counts=np.concatenate([np.zeros(0, dtype=np.int64), *amounts]),
+            totals=np.array([counts.sum() for counts in amounts], dtype=np.int64),
             gpus=self._run.gpus,
         )
 
 
-def _sample(run: Run) -> Sample | None:
+def _sample(run: PlacementRun) -> Sample | None:
     from k8slab.kernels.scheduling.sampling import Sample
 
     if run.starts is None or run.policy.sampling is None:
         return None
     order = run.snapshot.search_order
     start = np.array([run.snapshot.search_start], dtype=np.int64)
-    return Sample(order, run.policy.sampling.wanted(len(order)), start, run.starts)
+    return Sample(order, run.policy.sampling.nodes_to_find(len(order)), start, run.starts)
 
 
 # -- Static tables -----------------------------------------------------------------------
 
 
-class _Distinct:
+class _DistinctRows:
     """A table that stores each distinct row once."""
 
     def __init__(self) -> None:
@@ -232,19 +232,19 @@ class _Distinct:
         return np.array(self._rows, dtype=dtype).reshape(len(self._rows), nodes)
 
 
-def _described(run: Run, problem: Problem, samples: list[int]) -> tuple[Ints, Sites]:
+def _static_tables(run: PlacementRun, problem: EncodedProblem, samples: list[int]) -> tuple[Ints, StaticTables]:
     """Return each sample pod's row in each of the four static tables, int64[4, S], and the tables."""
-    from k8slab.kernels.scheduling.scan import Sites
+    from k8slab.kernels.scheduling.scan import StaticTables
 
     scores = {type(score): (score, weight) for score, weight in active_scores(run.policy, run.snapshot)}
-    allowed, bonus, taints, preferences = tables = [_Distinct() for _ in range(4)]
-    nothing = np.zeros(problem.nodes)
+    allowed, bonus, taints, preferences = tables = [_DistinctRows() for _ in range(4)]
+    default = np.zeros(problem.nodes)
     rows = np.zeros((4, len(samples)), dtype=np.int64)
     for column, pod in enumerate(samples):
         decision = Decision.on(run.snapshot, pod)
 
         def raw(kind: type, decision: Decision = decision) -> npt.NDArray[np.float64]:
-            return scores[kind][0].raw(decision) if kind in scores else nothing
+            return scores[kind][0].raw(decision) if kind in scores else default
 
         weight = scores[plugins.ImageLocality][1] if plugins.ImageLocality in scores else 0.0
         rows[:, column] = (
@@ -254,37 +254,37 @@ def _described(run: Run, problem: Problem, samples: list[int]) -> tuple[Ints, Si
             preferences.add(raw(plugins.NodeAffinity)),
         )
     dtypes = (np.bool_, np.float64, np.float64, np.float64)
-    return rows, Sites(*(table.table(problem.nodes, dtype) for table, dtype in zip(tables, dtypes, strict=True)))
+    return rows, StaticTables(*(table.table(problem.nodes, dtype) for table, dtype in zip(tables, dtypes, strict=True)))
 
 
 # -- Inter-pod tables ----------------------------------------------------------------------
 
 
-class Related:
+class InterPodEncoder:
     """Encodes host ports, and the inter-pod constraints that plugins prepared in a snapshot, as kernel tables.
 
     first : int64[C]  one pod of each class
     """
 
-    def __init__(self, policy: Policy, snapshot: Snapshot, first: Ints) -> None:
+    def __init__(self, policy: Policy, snapshot: SchedulingSnapshot, first: Ints) -> None:
         self._policy = policy
         self._snapshot = snapshot
         self._first = first
-        self._kins = snapshot.incoming_kin or [0]
-        self._ports, self._port_specs = by_spec(snapshot.pods, first, lambda spec: spec.ports)
-        self._layouts = _Distinct()
-        self._gains_of: dict[int, list[Row]] = {}
+        self._selector_classes = snapshot.incoming_classes or [0]
+        self._ports, self._port_specs = group_by_spec(snapshot.pods, first, lambda spec: spec.ports)
+        self._layouts = _DistinctRows()
+        self._increments_cache: dict[int, list[Row]] = {}
         self._numbers = {id(counter): number for number, counter in enumerate(snapshot.counters)}
 
-    def classes(self, problem: Problem) -> Classes:
+    def classes(self, problem: EncodedProblem) -> PodClasses:
         """Return the pod classes. The caller fills in their rows in the static tables."""
-        from k8slab.kernels.scheduling.scan import KEYS, KIN_KEY, PORTS_KEY, Classes
+        from k8slab.kernels.scheduling.scan import KEYS, PORTS_KEY, SELECTOR_KEY, PodClasses
 
         fit = next(item for item in self._policy.filters if isinstance(item, plugins.NodeResourcesFit))
         key = np.zeros((KEYS, problem.classes), dtype=np.int64)
-        key[KIN_KEY], key[PORTS_KEY] = self.keys()
-        return Classes(
-            amount=np.array([problem.request, problem.held, problem.scored, problem.gained]),
+        key[SELECTOR_KEY], key[PORTS_KEY] = self.keys()
+        return PodClasses(
+            amount=np.array([problem.request, problem.held, problem.scored, problem.nonzero_request]),
             adjusted=problem.adjusted,
             checked=np.array([not fit.ignores(name) for name in self._snapshot.nodes.schema.names], dtype=np.bool_),
             key=key,
@@ -292,63 +292,63 @@ class Related:
 
     def keys(self) -> Ints:
         """Return int64[2, C]: each class's keys into the tables, by selector class and by port set."""
-        kin = self._snapshot.incoming.kin
-        place = np.searchsorted(self._kins, kin[self._first]) if len(kin) else np.zeros_like(self._first)
-        return np.array([place, self._ports])
+        selector_class = self._snapshot.incoming.selector_class
+        index = np.searchsorted(self._selector_classes, selector_class[self._first]) if len(selector_class) else np.zeros_like(self._first)
+        return np.array([index, self._ports])
 
-    def relations(self) -> Relations:
+    def tables(self) -> InterPodTables:
         """Build all inter-pod tables."""
-        from k8slab.kernels.scheduling.inter_pod import Relations
+        from k8slab.kernels.scheduling.inter_pod import InterPodTables
 
         scores = [score for score, _ in self._policy.scores]
         hard, soft = self._spreads(self._policy.filters), self._spreads(scores)
-        near, liking = self._neighbours(self._policy.filters), self._neighbours(scores)
+        required, preferred = self._affinities(self._policy.filters), self._affinities(scores)
         # In the order of the table constants in kernels.scheduling.inter_pod.
         tables: list[list[list[Row]]] = [
-            [[self._hard(spread) for spread in of.hard] for of in hard],
-            [[self._soft(spread, of.usable) for spread in of.soft] for of in soft],
-            [[self._near(item) for item in (*of.existing, *of.unwanted)] for of in near],
-            [[(*self._near(item), int(of.alone)) for item in of.wanted] for of in near],
-            [[(*self._near(item), item.weight) for item in of.liked] for of in liking],
-            [self.gains(kin) for kin in self._kins],
+            [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
+            [[self._soft(spread, prepared.usable) for spread in prepared.soft] for prepared in soft],
+            [[self._counter_and_layout(item) for item in (*prepared.existing, *prepared.anti_affinity)] for prepared in required],
+            [[(*self._counter_and_layout(item), int(prepared.matches_self)) for item in prepared.affinity] for prepared in required],
+            [[(*self._counter_and_layout(item), item.weight) for item in prepared.scored] for prepared in preferred],
+            [self.increments(selector_class) for selector_class in self._selector_classes],
             [self._conflicting(spec) for spec in self._port_specs],
             [_column(self._snapshot.port_rows(spec)) for spec in self._port_specs],
         ]
         counter, seen = self._counter()
-        start, rows = _written(tables)
-        return Relations(
+        start, rows = _flatten(tables)
+        return InterPodTables(
             layout=self._layouts.table(len(self._snapshot.nodes), np.int32),
             counter=counter,
             seen=seen,
-            logs=np.array([math.log(size + 2) for size in range(self._most_domains() + 1)]),
+            logs=np.array([math.log(size + 2) for size in range(self._max_domains() + 1)]),
             start=start,
             rows=rows,
         )
 
     # -- Constraints by selector class ------------------------------------------------
 
-    def _spreads(self, items: Iterable[object]) -> list[Spreads]:
+    def _spreads(self, items: Iterable[object]) -> list[SpreadState]:
         return self._prepared(items, plugins.PodTopologySpread, _NO_SPREADS)
 
-    def _neighbours(self, items: Iterable[object]) -> list[Neighbours]:
-        return self._prepared(items, plugins.InterPodAffinity, _NOBODY)
+    def _affinities(self, items: Iterable[object]) -> list[AffinityState]:
+        return self._prepared(items, plugins.InterPodAffinity, _NO_AFFINITY)
 
-    def _prepared(self, items: Iterable[object], kind: type, nothing: Any) -> list[Any]:
+    def _prepared(self, items: Iterable[object], kind: type, default: Any) -> list[Any]:
         """Return the data that a plugin type prepared for each selector class with pods to schedule."""
-        found = [self._snapshot.prepared(item) or {} for item in items if type(item) is kind]
-        return [found[0].get(kin, nothing) if found else nothing for kin in self._kins]
+        results = [self._snapshot.prepared(item) or {} for item in items if type(item) is kind]
+        return [results[0].get(selector_class, default) if results else default for selector_class in self._selector_classes]
 
-    def _hard(self, spread: Spread) -> Row:
-        most = spread.constraint.max_skew - spread.itself
-        return (*self._near(spread), most, spread.constraint.min_domains, int(spread.seen.sum()))
+    def _hard(self, spread: SpreadCount) -> Row:
+        limit = spread.constraint.max_skew - spread.self_match
+        return (*self._counter_and_layout(spread), limit, spread.constraint.min_domains, int(spread.eligible.sum()))
 
-    def _soft(self, spread: Spread, usable: npt.NDArray[np.bool_]) -> Row:
-        place = self._layout(np.where(spread.has_key, spread.domain, -1))
-        sized = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.domain)
-        counted = self._layout(np.where(usable, 0, -1))
-        return self._numbers[id(spread.counter)], place, sized, spread.constraint.max_skew - 1, counted
+    def _soft(self, spread: SpreadCount, usable: npt.NDArray[np.bool_]) -> Row:
+        index = self._layout(np.where(spread.has_key, spread.domain, -1))
+        domain_layout = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.domain)
+        usable_layout = self._layout(np.where(usable, 0, -1))
+        return self._numbers[id(spread.counter)], index, domain_layout, spread.constraint.max_skew - 1, usable_layout
 
-    def _near(self, item: Spread | Neighbour) -> Row:
+    def _counter_and_layout(self, item: SpreadCount | TermCount) -> Row:
         return self._numbers[id(item.counter)], self._layout(item.domain)
 
     def _conflicting(self, spec: PodSpec) -> list[Row]:
@@ -360,12 +360,12 @@ class Related:
 
     # -- Counters ---------------------------------------------------------------------
 
-    def gains(self, kin: int) -> list[Row]:
+    def increments(self, selector_class: int) -> list[Row]:
         """Return the (counter, increment) pairs for a pod of a selector class."""
-        if kin not in self._gains_of:
-            each = [int(counter.gain[kin]) for counter in self._snapshot.counters]
-            self._gains_of[kin] = [(number, gain) for number, gain in enumerate(each) if gain]
-        return self._gains_of[kin]
+        if selector_class not in self._increments_cache:
+            increments = [int(counter.gain[selector_class]) for counter in self._snapshot.counters]
+            self._increments_cache[selector_class] = [(number, increment) for number, increment in enumerate(increments) if increment]
+        return self._increments_cache[selector_class]
 
     def _counter(self) -> tuple[Ints, npt.NDArray[np.bool_]]:
         rows, seen = [], [np.zeros(0, dtype=np.bool_)]
@@ -377,7 +377,7 @@ class Related:
             first += len(seen[-1])
         return np.array(rows, dtype=np.int64).reshape(-1, 3), np.concatenate(seen)
 
-    def _most_domains(self) -> int:
+    def _max_domains(self) -> int:
         return max(len(self._snapshot.nodes), *(len(counter.amounts) + 1 for counter in self._snapshot.counters), 0)
 
 
@@ -385,8 +385,8 @@ def _column(numbers: Ints) -> list[Row]:
     return [(number,) for number in numbers.tolist()]
 
 
-def _written(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
-    """Concatenate the lists of all tables. Return `start` and `rows` of the kernel's `Relations`."""
+def _flatten(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
+    """Concatenate the lists of all tables. Return `start` and `rows` of the kernel's `InterPodTables`."""
     longest = max(map(len, tables))
     lists = [rows for table in tables for rows in (*table, *([[]] * (longest + 1 - len(table))))]
     start = np.cumsum([0, *map(len, lists[:-1])], dtype=np.int64).reshape(len(tables), longest + 1)

@@ -11,10 +11,10 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.policies import plugins
-from k8slab.policies.engine.compiled import OF_OTHER_PODS, STATIC_FILTERS
-from k8slab.policies.preemption import use_budgets
+from k8slab.policies.engine.compiled import INTER_POD_FILTERS, STATIC_FILTERS
+from k8slab.policies.preemption import charge_budgets
 from k8slab.policies.results import Decisions, Evaluation, Eviction, Path
-from k8slab.policies.snapshot import Guest, Snapshot, alike
+from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot, filter_classes
 from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(eq=False)
-class Run:
+class PlacementRun:
     """One batch of pods being placed: the current snapshot and the decisions so far.
 
     departures : int64[P]  the number of arrivals after which each pod departs, or -1; None if no pod departs
@@ -37,7 +37,7 @@ class Run:
     """
 
     policy: Policy
-    snapshot: Snapshot
+    snapshot: SchedulingSnapshot
     seed: int
     ties: Ties
     departures: Ints | None = None
@@ -46,11 +46,11 @@ class Run:
     given_up: list[int] = field(default_factory=list)
     starts: Ints | None = None
     gpus: Gpus | None = None
-    _lowest: int | None = None
+    _lowest_priority: int | None = None
     # The numbers of pods and evictions that the snapshot reflects.
-    _known_pods: int = 0
-    _known_evictions: int = 0
-    _left: int = 0
+    _synced_pods: int = 0
+    _synced_evictions: int = 0
+    _departed: int = 0
 
     def __post_init__(self) -> None:
         self.chosen = np.full(len(self.snapshot.pods), -1, dtype=np.int64)
@@ -59,76 +59,76 @@ class Run:
             self.starts = np.zeros(len(self.chosen), dtype=np.int64)
 
     @cached_property
-    def leaving(self) -> tuple[Ints, Ints]:
+    def departure_schedule(self) -> tuple[Ints, Ints]:
         """(count: int64[P], order: int64[.]): pods order[: count[p]] depart before pod p. Empty without departures."""
         if self.departures is None:
             return np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
-        who = np.flatnonzero(self.departures >= 0)
-        who = who[np.argsort(self.departures[who], kind="stable")]
-        return np.searchsorted(self.departures[who], np.arange(len(self.departures)), side="right"), who
+        order = np.flatnonzero(self.departures >= 0)
+        order = order[np.argsort(self.departures[order], kind="stable")]
+        return np.searchsorted(self.departures[order], np.arange(len(self.departures)), side="right"), order
 
-    def see_off(self, pod: int) -> None:
+    def apply_departures(self, pod: int) -> None:
         """Remove the pods that depart before `pod` arrives."""
-        first, who = self.leaving
+        first, order = self.departure_schedule
         if len(first):
-            for gone in who[self._left : first[pod]].tolist():
-                if self.chosen[gone] >= 0:
-                    self.snapshot.forget(gone, int(self.chosen[gone]))
-            self._left = int(first[pod])
+            for departing in order[self._departed : first[pod]].tolist():
+                if self.chosen[departing] >= 0:
+                    self.snapshot.forget(departing, int(self.chosen[departing]))
+            self._departed = int(first[pod])
 
     def place(self, pod: int) -> None:
         """Evaluate the next pod, preempt for it if necessary and allowed, and charge it to its node."""
         if self.starts is not None:
             self.starts[pod] = self.snapshot.search_start
-        judged = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties)
-        self.snapshot.search_start = judged.next_start
-        node_row = judged.chosen
-        if node_row < 0 and self._may_ask(pod):
-            node_row = self._help(pod, judged)
+        evaluation = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties)
+        self.snapshot.search_start = evaluation.next_start
+        node_row = evaluation.chosen
+        if node_row < 0 and self._may_preempt(pod):
+            node_row = self._preempt(pod, evaluation)
         if node_row >= 0:
             self.chosen[pod] = node_row
             self.snapshot.assume(pod, node_row)
-        self._known_pods, self._known_evictions = pod + 1, len(self.evictions)
+        self._synced_pods, self._synced_evictions = pod + 1, len(self.evictions)
 
-    def _may_ask(self, pod: int) -> bool:
+    def _may_preempt(self, pod: int) -> bool:
         """Return whether the policy and the pod's spec allow it to preempt."""
         spec = self.snapshot.pods.spec(pod)
         profile = self.policy.for_pod(self.snapshot.pods, pod)
         return profile.post_filter is not None and spec.may_preempt and not spec.gates
 
-    def _help(self, pod: int, judged: Evaluation) -> int:
+    def _preempt(self, pod: int, evaluation: Evaluation) -> int:
         """Preempt for an unschedulable pod and return its node. On failure, clear its nomination and return -1."""
         if self.snapshot.pods.priority[pod] > self.lowest_priority:
-            found = self.policy.preempt(self.snapshot, pod, judged, seed=self.seed, ties=self.ties)
-            for victim in found.victims:
-                self._evict(victim, found.node_row, pod)
-            self.snapshot.withdraw(found.node_row, int(self.snapshot.pods.priority[pod]))
-            if found.node_row >= 0 or not found.eligible:
-                return found.node_row
-        if self.snapshot.promised_to(pod) >= 0:
-            self.snapshot.end_promises(np.array([pod]))
+            preemption = self.policy.preempt(self.snapshot, pod, evaluation, seed=self.seed, ties=self.ties)
+            for victim in preemption.victims:
+                self._evict(victim, preemption.node_row, pod)
+            self.snapshot.clear_lower_nominations(preemption.node_row, int(self.snapshot.pods.priority[pod]))
+            if preemption.node_row >= 0 or not preemption.eligible:
+                return preemption.node_row
+        if self.snapshot.nominated_node(pod) >= 0:
+            self.snapshot.clear_nominations(np.array([pod]))
             self.given_up.append(pod)
         return -1
 
     @property
     def lowest_priority(self) -> int:
         """The lowest priority among bound pods and pods to schedule."""
-        if self._lowest is None:
+        if self._lowest_priority is None:
             priorities = (self.snapshot.placed.pods.priority, self.snapshot.pods.priority)
-            self._lowest = min((int(part.min()) for part in priorities if len(part)), default=0)
-        return self._lowest
+            self._lowest_priority = min((int(part.min()) for part in priorities if len(part)), default=0)
+        return self._lowest_priority
 
-    def _evict(self, victim: Guest, node_row: int, by: int) -> None:
+    def _evict(self, victim: ResidentPod, node_row: int, preemptor: int) -> None:
         # Batch placement has no grace period: victims terminate immediately, and the preemptor gets the node.
-        eviction = Eviction(victim.row, victim.crowd is self.snapshot.bound, node_row, by)
-        take_off(self.snapshot, eviction)
+        eviction = Eviction(victim.row, victim.pod_set is self.snapshot.bound, node_row, preemptor)
+        apply_eviction(self.snapshot, eviction)
         if not eviction.bound:
             self.chosen[victim.row] = -1
         self.evictions.append(eviction)
 
     # -- Decisions from compiled paths -----------------------------------------------
 
-    def note(self, pod: int, node_row: int, evictions: list[Eviction]) -> None:
+    def record_preemption(self, pod: int, node_row: int, evictions: list[Eviction]) -> None:
         """Record a preemptor's node and its victims, without updating the snapshot."""
         for eviction in evictions:
             if not eviction.bound:
@@ -138,24 +138,24 @@ class Run:
 
     def catch_up(self, pod: int) -> None:
         """Apply to the snapshot, in order, all decisions made before `pod` that it does not reflect yet."""
-        gone = self.evictions[self._known_evictions :]
-        where = self.chosen[self._known_pods : pod].copy()
-        for eviction in gone:
-            if not eviction.bound and eviction.row >= self._known_pods:
-                where[eviction.row - self._known_pods] = eviction.node_row
-        first = start = self._known_pods
-        for eviction in gone:
-            start = self._assume(where, first, start, eviction.by)
-            take_off(self.snapshot, eviction)
-        self._assume(where, first, start, pod)
+        new_evictions = self.evictions[self._synced_evictions :]
+        nodes = self.chosen[self._synced_pods : pod].copy()
+        for eviction in new_evictions:
+            if not eviction.bound and eviction.row >= self._synced_pods:
+                nodes[eviction.row - self._synced_pods] = eviction.node_row
+        first = start = self._synced_pods
+        for eviction in new_evictions:
+            start = self._assume(nodes, first, start, eviction.by)
+            apply_eviction(self.snapshot, eviction)
+        self._assume(nodes, first, start, pod)
         if self.starts is not None:
             self.snapshot.search_start = int(self.starts[pod])
-        self._known_pods, self._known_evictions = pod, len(self.evictions)
+        self._synced_pods, self._synced_evictions = pod, len(self.evictions)
 
-    def _assume(self, where: Ints, first: int, start: int, stop: int) -> int:
+    def _assume(self, nodes: Ints, first: int, start: int, stop: int) -> int:
         """Assume the placed pods in [start, stop), and return `stop`. nodes : the node of each pod from `first` on"""
         pods = np.arange(start, stop)
-        node_rows = where[start - first : stop - first]
+        node_rows = nodes[start - first : stop - first]
         if (node_rows >= 0).any():
             self.snapshot.assume_all(pods[node_rows >= 0], node_rows[node_rows >= 0])
         return stop
@@ -175,40 +175,40 @@ class Run:
         return np.asarray(held * (self.chosen >= 0)[:, None])
 
 
-def take_off(snapshot: Snapshot, eviction: Eviction) -> None:
+def apply_eviction(snapshot: SchedulingSnapshot, eviction: Eviction) -> None:
     """Remove a victim from a snapshot, and charge its disruption budgets."""
-    use_budgets(snapshot, Guest(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
+    charge_budgets(snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
     if eviction.bound:
         snapshot.evict(eviction.row)
     else:
         snapshot.forget(eviction.row, eviction.node_row)
 
 
-def place_stepwise(run: Run, report: Callable[[int], None], start: int = 0) -> Decisions:
+def place_stepwise(run: PlacementRun, report: Callable[[int], None], start: int = 0) -> Decisions:
     """Place all pods from `start` on in NumPy, one plugin at a time, with no compilation and no rounding."""
-    pods, kinds = len(run.snapshot.pods), _kinds(run, start)
+    pods, classes = len(run.snapshot.pods), _feasibility_classes(run, start)
     # The classes that were unschedulable since the last successful placement.
-    in_vain: set[int] = set()
+    unschedulable: set[int] = set()
     for pod in range(start, pods):
-        run.see_off(pod)
-        if kinds[pod] not in in_vain:
+        run.apply_departures(pod)
+        if classes[pod] not in unschedulable:
             run.place(pod)
             if run.chosen[pod] >= 0:
-                in_vain.clear()
+                unschedulable.clear()
             else:
-                in_vain.add(int(kinds[pod]))
+                unschedulable.add(int(classes[pod]))
         if pod % 100 == 99:
             report(pod + 1)
     report(pods)
     return run.decisions("stepwise")
 
 
-def _kinds(run: Run, start: int) -> Ints:
+def _feasibility_classes(run: PlacementRun, start: int) -> Ints:
     """Return int64[P]: classes such that, from `start` on, if one pod is unschedulable then so are the others."""
     policy, pods = run.policy, run.snapshot.pods
-    known = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *OF_OTHER_PODS}
+    builtin = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *INTER_POD_FILTERS}
     filters = {type(item) for profile in policy.profiles for item in profile.filters}
-    own_rules = policy.sampling is not None or policy.post_filter is not None or filters - known
-    if len(pods) - start < 2 or own_rules or run.departures is not None or len(run.snapshot.nominated.pods):
+    stateful = policy.sampling is not None or policy.post_filter is not None or filters - builtin
+    if len(pods) - start < 2 or stateful or run.departures is not None or len(run.snapshot.nominated.pods):
         return np.arange(len(pods))
-    return alike(pods).astype(np.int64)
+    return filter_classes(pods).astype(np.int64)

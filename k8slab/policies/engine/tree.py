@@ -15,18 +15,26 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.policies.engine.compiled import Problem, allowed_nodes, draws, grouped, in_batches, pair_of, sites
-from k8slab.policies.engine.preemption import Preemptions, may_preempt
-from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.compiled import (
+    EncodedProblem,
+    allowed_nodes,
+    constraint_classes,
+    fused_scorer,
+    group_equal_rows,
+    in_batches,
+    tie_break_args,
+)
+from k8slab.policies.engine.preemption import BatchPreemptor, may_preempt
+from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.results import Decisions
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.blocks import Blocks
-    from k8slab.kernels.scheduling.encoded_scores import Points
-    from k8slab.kernels.scheduling.fused_score import Pair
-    from k8slab.kernels.scheduling.tree import Leaves, Tree
+    from k8slab.kernels.scheduling.encoded_scores import FixedPointScorer
+    from k8slab.kernels.scheduling.fused_score import FusedScorer
+    from k8slab.kernels.scheduling.tree import LeafInputs, ScoreTree
     from k8slab.policies.policy import Policy
 
 TREE_BYTES: Final = int(os.environ.get("K8SLAB_TREE_BYTES", 3 * 2**29))
@@ -37,109 +45,109 @@ _LINE_BYTES: Final = 64
 # Costs in nanoseconds: one column per update; a block search, fixed and per node; block maintenance per update, fixed
 # and per node. Measured on 3,000 to 100,000 nodes with 1,000 and 3,000 classes. Only the ratios matter.
 _COLUMN_NS: Final = {"lowest": 3.5, "random": 7.0}
-_LOOK_NS: Final = 9_000.0
-_LOOK_NODE_NS: Final = {"lowest": 0.75, "random": 2.0}
-_KEEP_NS: Final = 2_000.0
-_KEEP_NODE_NS: Final = 0.12
+_SEARCH_NS: Final = 9_000.0
+_SEARCH_NODE_NS: Final = {"lowest": 0.75, "random": 2.0}
+_MAINTAIN_NS: Final = 2_000.0
+_MAINTAIN_NODE_NS: Final = 0.12
 # The initial cost of a column per node, mostly for the operating system to clear the memory.
 _FILL_NODE_NS: Final = 4.0
 # Up to this many classes, all get a column. That is equally fast, and avoids compiling the block kernels.
-FEW: Final = 256
+FEW_CLASSES: Final = 256
 # With more node groups, the blocks would be nearly empty.
-MOST_GROUPS: Final = 64
+MAX_GROUPS: Final = 64
 
 
-def tree_is_faster(problem: Problem, ties: Ties) -> bool:
+def tree_is_faster(problem: EncodedProblem, ties: Ties) -> bool:
     """Estimate whether the tree beats the scan and fits in memory. A pod costs O(columns) instead of O(nodes)."""
-    columns = int((columns_of(problem, ties) >= 0).sum())
-    best = np.dtype(_dtype(problem)).itemsize
-    size = problem.nodes * columns * (best * 8 / 7 + (ties == "random") / 5)
+    columns = int((assign_columns(problem, ties) >= 0).sum())
+    item_bytes = np.dtype(_dtype(problem)).itemsize
+    size = problem.nodes * columns * (item_bytes * 8 / 7 + (ties == "random") / 5)
     return 2 * columns <= problem.nodes and size <= TREE_BYTES
 
 
-def columns_of(problem: Problem, ties: Ties) -> npt.NDArray[np.int32]:
+def assign_columns(problem: EncodedProblem, ties: Ties) -> npt.NDArray[np.int32]:
     """Return int32[C]: each class's tree column, or -1 if the blocks are cheaper for it."""
-    pair = pair_of(problem)
-    if pair is None:
+    fused = fused_scorer(problem)
+    if fused is None:
         return np.arange(problem.classes, dtype=np.int32)
     chosen = np.arange(problem.classes)
     # Blocks do not track GPU devices.
-    if problem.gpu_want is None and problem.classes > FEW and len(groups_of(problem)[1]) <= MOST_GROUPS:
-        chosen = _worth_a_column(problem, ties)
+    if problem.gpu_request is None and problem.classes > FEW_CLASSES and len(block_groups(problem)[1]) <= MAX_GROUPS:
+        chosen = _frequent_classes(problem, ties)
     # Classes with similar resource ratios prefer the same nodes. Making them adjacent means that fewer strips change.
     mean = problem.allocatable.sum(axis=1) / max(problem.allocatable.shape[1], 1)
-    asked = [problem.request[row] / max(mean[row], 1.0) for row in (pair.first, pair.second)]
+    scaled_request = [problem.request[row] / max(mean[row], 1.0) for row in (fused.first, fused.second)]
     column = np.full(problem.classes, -1, dtype=np.int32)
-    column[chosen[np.argsort((asked[0] - asked[1])[chosen], kind="stable")]] = np.arange(len(chosen))
+    column[chosen[np.argsort((scaled_request[0] - scaled_request[1])[chosen], kind="stable")]] = np.arange(len(chosen))
     return column
 
 
-def _worth_a_column(problem: Problem, ties: Ties) -> Ints:
+def _frequent_classes(problem: EncodedProblem, ties: Ties) -> Ints:
     """Return the classes that are frequent enough for a column to cost less than block searches."""
-    many = np.bincount(problem.pod_class, minlength=problem.classes)
-    order = np.argsort(-many, kind="stable")
-    left = 1.0 - np.append(0, np.cumsum(many[order])) / max(len(problem.pod_class), 1)
-    look = _LOOK_NS + _LOOK_NODE_NS[ties] * problem.nodes
-    each = _COLUMN_NS[ties] + _FILL_NODE_NS * problem.nodes / max(len(problem.pod_class), 1)
+    pod_counts = np.bincount(problem.pod_class, minlength=problem.classes)
+    order = np.argsort(-pod_counts, kind="stable")
+    block_share = 1.0 - np.append(0, np.cumsum(pod_counts[order])) / max(len(problem.pod_class), 1)
+    search_ns = _SEARCH_NS + _SEARCH_NODE_NS[ties] * problem.nodes
+    column_ns = _COLUMN_NS[ties] + _FILL_NODE_NS * problem.nodes / max(len(problem.pod_class), 1)
     numbers = np.arange(problem.classes + 1)
-    keep = (_KEEP_NS + _KEEP_NODE_NS * problem.nodes) * (numbers < problem.classes)
-    return order[: int(np.argmin(each * numbers + look * left + keep))]
+    maintain_ns = (_MAINTAIN_NS + _MAINTAIN_NODE_NS * problem.nodes) * (numbers < problem.classes)
+    return order[: int(np.argmin(column_ns * numbers + search_ns * block_share + maintain_ns))]
 
 
-def _dtype(problem: Problem) -> type[np.unsignedinteger[Any]]:
+def _dtype(problem: EncodedProblem) -> type[np.unsignedinteger[Any]]:
     """Return the smallest unsigned integer type that holds the encoded scores."""
-    return next((kind for kind in (np.uint8, np.uint16) if problem.highest < np.iinfo(kind).max), np.uint32)
+    return next((kind for kind in (np.uint8, np.uint16) if problem.max_score < np.iinfo(kind).max), np.uint32)
 
 
-def place_by_tree(problem: Problem, run: Run, report: Callable[[int], None]) -> Decisions:
+def place_by_tree(problem: EncodedProblem, run: PlacementRun, report: Callable[[int], None]) -> Decisions:
     """Place all pods, preempting for unschedulable pods where the policy allows it."""
     if problem.nodes and len(run.snapshot.pods):
-        in_batches(0, len(run.snapshot.pods), _Grown(problem, run).place, report)
+        in_batches(0, len(run.snapshot.pods), _TreePlacer(problem, run).place, report)
     return run.decisions("tree")
 
 
-class _Grown:
+class _TreePlacer:
     """The filled tree and the other arrays of the tree kernel for one run."""
 
-    def __init__(self, problem: Problem, run: Run) -> None:
-        from k8slab.kernels.scheduling.tree import Classes, fill_tree
+    def __init__(self, problem: EncodedProblem, run: PlacementRun) -> None:
+        from k8slab.kernels.scheduling.tree import ClassColumns, fill_tree
 
         self._problem = problem
         self._run = run
-        self._draws = draws(run.snapshot.pods, run.seed, run.ties)
+        self._tie_break = tie_break_args(run.snapshot.pods, run.seed, run.ties)
         self._stops = may_preempt(run)
-        self._preemptions: Preemptions | None = None
-        self._at = np.zeros(3, dtype=np.int64)
-        column = columns_of(problem, run.ties)
-        site, _, verdicts = verdicts_of(problem, run)
-        by_site, kind, _ = kinds_of(verdicts)
-        allowed = np.ascontiguousarray(by_site[:, site])
-        self._pair = pair_of(problem)
-        state = leaves_of(problem, column, allowed, kind, self._pair)
-        if problem.gpu_want is not None:
-            want = np.zeros(state.request.shape[1])
-            want[column] = problem.gpu_want
-            run.gpus = run.snapshot.devices.compiled(want)
-        self._leaves = state = state._replace(gpus=run.gpus)
-        self._classes = Classes(column, problem.request, allowed)
-        self._scoring = problem.scoring if self._pair is None else None
+        self._preemptions: BatchPreemptor | None = None
+        self._cursor = np.zeros(3, dtype=np.int64)
+        column = assign_columns(problem, run.ties)
+        constraint_class, _, passes = static_filter_results(problem, run)
+        allowed_by_kind, kind, _ = node_kinds(passes)
+        allowed = np.ascontiguousarray(allowed_by_kind[:, constraint_class])
+        self._fused = fused_scorer(problem)
+        leaves = leaf_inputs(problem, column, allowed, kind, self._fused)
+        if problem.gpu_request is not None:
+            gpu_request = np.zeros(leaves.request.shape[1])
+            gpu_request[column] = problem.gpu_request
+            run.gpus = run.snapshot.devices.compiled(gpu_request)
+        self._leaves = leaves = leaves._replace(gpus=run.gpus)
+        self._classes = ClassColumns(column, problem.request, allowed)
+        self._scoring = problem.scoring if self._fused is None else None
         self._blocks = None
-        if self._pair is not None and (column < 0).any():
-            self._blocks = blocks_of(problem, self._leaves, self._pair)
-        self._tree = empty_tree(problem.nodes, state.request.shape[1], _dtype(problem), run.ties)
+        if self._fused is not None and (column < 0).any():
+            self._blocks = build_blocks(problem, self._leaves, self._fused)
+        self._tree = empty_tree(problem.nodes, leaves.request.shape[1], _dtype(problem), run.ties)
         # Nodes of equal amounts, kind and static score have equal rows.
         limits = () if run.gpus is None else (run.gpus.limit,)
-        group, first = alike(state.allocatable, state.requested, state.kind, state.bonus, *limits)
-        fill_tree(self._tree, state, self._scoring, self._pair, group, first, self._draws[0])
+        group, first = group_by_columns(leaves.allocatable, leaves.requested, leaves.kind, leaves.bonus, *limits)
+        fill_tree(self._tree, leaves, self._scoring, self._fused, group, first, self._tie_break[0])
 
-    def place(self, part: tuple[int, int]) -> None:
+    def place(self, span: tuple[int, int]) -> None:
         """Place the pods in the range (start, stop)."""
         from k8slab.kernels.scheduling.tree import place_by_tree
 
-        at, stop = self._at, part[1]
-        while at[0] < stop:
+        cursor, stop = self._cursor, span[1]
+        while cursor[0] < stop:
             place_by_tree(
-                at,
+                cursor,
                 stop,
                 self._problem.pod_class,
                 self._classes,
@@ -147,124 +155,124 @@ class _Grown:
                 self._leaves,
                 self._blocks,
                 self._scoring,
-                self._pair,
-                self._run.leaving,
-                self._draws,
+                self._fused,
+                self._run.departure_schedule,
+                self._tie_break,
                 self._stops,
                 self._run.chosen,
             )
-            if at[0] < stop:
-                self._hand_over(int(at[0]))
-                at[0] += 1
+            if cursor[0] < stop:
+                self._preempt(int(cursor[0]))
+                cursor[0] += 1
 
-    def _hand_over(self, pod: int) -> None:
+    def _preempt(self, pod: int) -> None:
         """Attempt preemption for a pod, and rescore the affected node."""
         from k8slab.kernels.scheduling.tree import rescore
 
         if self._preemptions is None:
-            self._preemptions = Preemptions(self._run, self._problem)
+            self._preemptions = BatchPreemptor(self._run, self._problem)
         change = self._preemptions.place(pod)
         if change is not None:
             node_row = change.node_row
             self._leaves.requested[node_row] = self._preemptions.requested[node_row] // self._problem.units[:, 0]
             rescore(
-                np.array([node_row]), self._tree, self._leaves, self._blocks, self._scoring, self._pair, self._draws[0]
+                np.array([node_row]), self._tree, self._leaves, self._blocks, self._scoring, self._fused, self._tie_break[0]
             )
 
 
-def leaves_of(
-    problem: Problem,
+def leaf_inputs(
+    problem: EncodedProblem,
     column: npt.NDArray[np.int32],
     allowed: npt.NDArray[np.int32],
     kind: npt.NDArray[np.int32],
-    pair: Pair | None,
-) -> Leaves:
+    fused: FusedScorer | None,
+) -> LeafInputs:
     from k8slab.kernels.scheduling.lanes import LANES
-    from k8slab.kernels.scheduling.tree import Leaves
+    from k8slab.kernels.scheduling.tree import LeafInputs
 
     classes = np.flatnonzero(column >= 0)
     classes = classes[np.argsort(column[classes])]
-    odd = ((0, 0), (0, -len(classes) % LANES))
-    request = np.ascontiguousarray(np.pad(problem.request[:, classes], odd))
-    like = np.arange(problem.nodes, dtype=np.int32)
+    padding = ((0, 0), (0, -len(classes) % LANES))
+    request = np.ascontiguousarray(np.pad(problem.request[:, classes], padding))
+    representative = np.arange(problem.nodes, dtype=np.int32)
     if len(classes):
-        group, first = alike(*problem.allocatable, kind, problem.bonus)
-        like = first.astype(np.int32)[group]
-    return Leaves(
+        group, first = group_by_columns(*problem.allocatable, kind, problem.bonus)
+        representative = first.astype(np.int32)[group]
+    return LeafInputs(
         allocatable=np.ascontiguousarray(problem.allocatable.T),
         requested=np.ascontiguousarray(problem.requested.T),
         request=request,
-        most=request.max(axis=1, initial=0.0),
-        allowed=np.ascontiguousarray(np.pad(allowed[:, classes], odd)),
+        max_request=request.max(axis=1, initial=0.0),
+        allowed=np.ascontiguousarray(np.pad(allowed[:, classes], padding)),
         kind=kind,
         bonus=problem.bonus,
-        like=like,
-        points=_points_of(problem, request, pair),
+        representative=representative,
+        fixed_point=_fixed_point_scorer(problem, request, fused),
     )
 
 
-def _points_of(problem: Problem, request: Floats, pair: Pair | None) -> Points:
-    from k8slab.kernels.scheduling.encoded_scores import MEAN_BITS, MOST_WEIGHT, Points, parts_asked
+def _fixed_point_scorer(problem: EncodedProblem, request: Floats, fused: FusedScorer | None) -> FixedPointScorer:
+    from k8slab.kernels.scheduling.encoded_scores import MAX_WEIGHT, MEAN_BITS, FixedPointScorer, scale_requests
 
-    size, asked = np.full(problem.nodes, -1, dtype=np.int32), None
-    if pair is None:
-        return Points(np.zeros(2, np.int32), 0, np.zeros((1, 0), np.int32), size, np.zeros((0, 0), np.int32))
-    use, first, second, balance = pair.weight.tolist()
-    whole = int(first + second)
-    share = np.array([first, second]) * (-(-(1 << MEAN_BITS) // whole) if 0 < whole <= MOST_WEIGHT else 0)
-    both = [pair.first, pair.second]
-    balances = np.where(request[both].sum(axis=0) > 0, balance, 0).astype(np.int32)
-    sizes, some = alike(*problem.allocatable[both])
-    if request.shape[1] and len(some) <= MOST_GROUPS:
-        asked = parts_asked(request[both], problem.allocatable[both][:, some].T)
-    if asked is None:
-        asked = np.zeros((0, request.shape[1]), np.int32)
+    size, scaled_request = np.full(problem.nodes, -1, dtype=np.int32), None
+    if fused is None:
+        return FixedPointScorer(np.zeros(2, np.int32), 0, np.zeros((1, 0), np.int32), size, np.zeros((0, 0), np.int32))
+    allocation_weight, first, second, balance = fused.weight.tolist()
+    total_weight = int(first + second)
+    mean_factor = np.array([first, second]) * (-(-(1 << MEAN_BITS) // total_weight) if 0 < total_weight <= MAX_WEIGHT else 0)
+    resource_rows = [fused.first, fused.second]
+    balances = np.where(request[resource_rows].sum(axis=0) > 0, balance, 0).astype(np.int32)
+    sizes, size_samples = group_by_columns(*problem.allocatable[resource_rows])
+    if request.shape[1] and len(size_samples) <= MAX_GROUPS:
+        scaled_request = scale_requests(request[resource_rows], problem.allocatable[resource_rows][:, size_samples].T)
+    if scaled_request is None:
+        scaled_request = np.zeros((0, request.shape[1]), np.int32)
     else:
         size = sizes
-    return Points(share.astype(np.int32), int(use), np.ascontiguousarray(balances[None]), size, asked)
+    return FixedPointScorer(mean_factor.astype(np.int32), int(allocation_weight), np.ascontiguousarray(balances[None]), size, scaled_request)
 
 
-def verdicts_of(problem: Problem, run: Run) -> tuple[npt.NDArray[np.int32], Ints, npt.NDArray[np.bool_]]:
+def static_filter_results(problem: EncodedProblem, run: PlacementRun) -> tuple[npt.NDArray[np.int32], Ints, npt.NDArray[np.bool_]]:
     """Run the static filters once per constraint class.
 
     Returns each pod class's constraint class, int32[C], one pod of each, int64[S], and the allowed nodes, bool[N, S].
     """
-    site, samples = sites(run.snapshot.pods, problem.first)
-    return site, samples, accepted(run.policy, run.snapshot, samples)
+    constraint_class, samples = constraint_classes(run.snapshot.pods, problem.first)
+    return constraint_class, samples, allowed_matrix(run.policy, run.snapshot, samples)
 
 
-def accepted(policy: Policy, snapshot: Snapshot, samples: Ints) -> npt.NDArray[np.bool_]:
+def allowed_matrix(policy: Policy, snapshot: SchedulingSnapshot, samples: Ints) -> npt.NDArray[np.bool_]:
     """Return bool[N, S]: the nodes that pass the static filters for each sample pod."""
-    verdicts = np.empty((len(snapshot.nodes), len(samples)), dtype=np.bool_)
+    passes = np.empty((len(snapshot.nodes), len(samples)), dtype=np.bool_)
     for column, pod in enumerate(samples.tolist()):
-        verdicts[:, column] = allowed_nodes(policy, snapshot, pod)
-    return verdicts
+        passes[:, column] = allowed_nodes(policy, snapshot, pod)
+    return passes
 
 
-def kinds_of(verdicts: npt.NDArray[np.bool_]) -> tuple[npt.NDArray[np.int32], npt.NDArray[np.int32], Ints]:
+def node_kinds(passes: npt.NDArray[np.bool_]) -> tuple[npt.NDArray[np.int32], npt.NDArray[np.int32], Ints]:
     """Group nodes into kinds with equal static filter results.
 
     Returns int32[K, S] (-1 if a constraint class may use a kind, else 0), each node's kind, int32[N], and one node of
     each kind, int64[K].
     """
-    kind, first = grouped(np.packbits(verdicts, axis=1).astype(np.int64))
-    return np.ascontiguousarray(-verdicts[first].astype(np.int32)), kind, first
+    kind, first = group_equal_rows(np.packbits(passes, axis=1).astype(np.int64))
+    return np.ascontiguousarray(-passes[first].astype(np.int32)), kind, first
 
 
-def alike(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
+def group_by_columns(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group equal rows of integer-valued columns. Return each row's group, int32[N], and one row per group, int64[G].
     """
     # Integer-valued floats can be grouped by their bit patterns.
-    return grouped(np.column_stack(columns).astype(np.float64).view(np.int64))
+    return group_equal_rows(np.column_stack(columns).astype(np.float64).view(np.int64))
 
 
 # -- empty structures ------------------------------------------------------------------
 
 
-def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], ties: Ties) -> Tree:
+def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], ties: Ties) -> ScoreTree:
     """Return a tree in which every node is infeasible for every class."""
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
-    from k8slab.kernels.scheduling.tree import Tree
+    from k8slab.kernels.scheduling.tree import ScoreTree
 
     offset, rows = [0], nodes
     while True:
@@ -275,17 +283,17 @@ def empty_tree(nodes: int, classes: int, dtype: type[np.unsignedinteger[Any]], t
             break
         rows = above
     strips = -(-classes // LANES)
-    few = offset[min(3, len(offset) - 1)] - offset[1] if ties == "random" else 0
-    many = offset[-1] - offset[1] - few if ties == "random" else 0
-    return Tree(
+    low_rows = offset[min(3, len(offset) - 1)] - offset[1] if ties == "random" else 0
+    high_rows = offset[-1] - offset[1] - low_rows if ties == "random" else 0
+    return ScoreTree(
         _aligned(offset[-1] * strips, dtype),
-        _aligned(few * strips, np.uint8),
-        _aligned(many * strips, np.uint16),
+        _aligned(low_rows * strips, np.uint8),
+        _aligned(high_rows * strips, np.uint16),
         np.array(offset, dtype=np.int64),
         strips,
-        was=np.zeros((1, LANES), dtype=dtype),
-        had_few=np.zeros((1, LANES), dtype=np.uint8),
-        had_many=np.zeros((1, LANES), dtype=np.uint16),
+        old_best=np.zeros((1, LANES), dtype=dtype),
+        old_low_ties=np.zeros((1, LANES), dtype=np.uint8),
+        old_high_ties=np.zeros((1, LANES), dtype=np.uint16),
     )
 
 
@@ -299,24 +307,24 @@ def _aligned(rows: int, dtype: type[np.unsignedinteger[Any]]) -> npt.NDArray[Any
     return memory[start : start + size].view(dtype).reshape(rows, LANES)
 
 
-def groups_of(problem: Problem, kind: npt.NDArray[np.int32] | None = None) -> tuple[npt.NDArray[np.int32], Ints]:
+def block_groups(problem: EncodedProblem, kind: npt.NDArray[np.int32] | None = None) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group the nodes that may share a block. Return each node's group, int32[N], and one node per group, int64[G].
 
     Nodes of a group must have the same kind, static score and set of resources. If there are few node sizes, groups are
     also split by size, which tightens the bounds.
     """
     kinds = np.zeros(problem.nodes) if kind is None else kind
-    by_size = alike(*problem.allocatable, kinds, problem.bonus)
-    return by_size if len(by_size[1]) <= MOST_GROUPS else alike(*(problem.allocatable > 0), kinds, problem.bonus)
+    by_size = group_by_columns(*problem.allocatable, kinds, problem.bonus)
+    return by_size if len(by_size[1]) <= MAX_GROUPS else group_by_columns(*(problem.allocatable > 0), kinds, problem.bonus)
 
 
-def blocks_of(problem: Problem, leaves: Leaves, pair: Pair, spare: int = 0) -> Blocks:
+def build_blocks(problem: EncodedProblem, leaves: LeafInputs, fused: FusedScorer, spare: int = 0) -> Blocks:
     """Build and fill the blocks. spare : the number of groups that may be added later"""
     from k8slab.kernels.scheduling.blocks import SIZE, Blocks, fill_blocks
     from k8slab.kernels.scheduling.lanes import LANES
 
     nodes = problem.nodes
-    group, first = groups_of(problem, leaves.kind)
+    group, first = block_groups(problem, leaves.kind)
     groups = len(first) + spare
     full = -(-nodes // SIZE) + groups
     # Keep the overflow blocks few, because every search computes a bound for each of them.
@@ -332,14 +340,14 @@ def blocks_of(problem: Problem, leaves: Leaves, pair: Pair, spare: int = 0) -> B
     blocks = Blocks(
         allocatable=floats(count * SIZE), requested=floats(count * SIZE), inverse=floats(count * SIZE, 2),
         node=codes(count * SIZE), slot=codes(nodes),
-        left=floats(count * SIZE, 2), part=floats(count * SIZE, 2), raised=codes(count * SIZE)[None],
-        whole=np.zeros(count, dtype=np.bool_),
-        free=floats(count), least=floats(count, 2), most=floats(count, 2), share=floats(count, 2),
-        half=np.zeros(count), emptiest=np.zeros(count), fullest=np.zeros(count), low=np.zeros(count),
-        high=np.zeros(count),
-        lowest=codes(count), owner=codes(count), kind=codes(count), bonus=np.zeros(count), group=group,
-        open=np.zeros((2, groups), dtype=np.int64), made=np.zeros(3, dtype=np.int64),
-        bound=codes(count), points=codes(SIZE)[None], tied=np.zeros((1, nodes + -nodes % LANES), dtype=np.uint8),
+        slot_free=floats(count * SIZE, 2), scale=floats(count * SIZE, 2), bias_diff=codes(count * SIZE)[None],
+        fixed_point_exact=np.zeros(count, dtype=np.bool_),
+        max_free=floats(count), min_inverse=floats(count, 2), max_inverse=floats(count, 2), share=floats(count, 2),
+        half=np.zeros(count), min_mean=np.zeros(count), max_mean=np.zeros(count), min_tilt=np.zeros(count),
+        max_tilt=np.zeros(count),
+        lowest_row=codes(count), block_group=codes(count), kind=codes(count), bonus=np.zeros(count), group=group,
+        next_slot=np.zeros((2, groups), dtype=np.int64), counters=np.zeros(3, dtype=np.int64),
+        bound=codes(count), encoded=codes(SIZE)[None], tie_stamps=np.zeros((1, nodes + -nodes % LANES), dtype=np.uint8),
     )  # fmt: skip
-    fill_blocks(blocks, leaves, pair)
+    fill_blocks(blocks, leaves, fused)
     return blocks

@@ -19,37 +19,50 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import asked_units, request_limits
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of
+from k8slab.domain.devices import device_requests, request_limits
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
-from k8slab.kernels.runtime.fast_forward_columns import Course, Ends, Joins, Lived, Pods, Told
-from k8slab.policies.engine.compiled import Problem, grouped, pair_of, sites
-from k8slab.policies.engine.dispatch import may_look_node_by_node
+from k8slab.kernels.runtime.fast_forward_columns import (
+    Completions,
+    EventBuffer,
+    FastForwardInput,
+    FastForwardResult,
+    IntervalPods,
+    NodeJoins,
+)
+from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, fused_scorer, group_equal_rows
+from k8slab.policies.engine.dispatch import is_node_local
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.incremental.match_counts import Crowding
-from k8slab.policies.incremental.node_classes import description, heeds_others, is_blind, labels_asked, verdicts
+from k8slab.policies.incremental.match_counts import MatchCounts
+from k8slab.policies.incremental.node_classes import (
+    depends_on_other_pods,
+    ignores_node_labels,
+    node_key,
+    selector_label_keys,
+    static_results,
+)
 from k8slab.policies.incremental.placer import Placer
-from k8slab.policies.incremental.spreading import SoftSpread, soft_spread
+from k8slab.policies.incremental.spreading import SoftSpread, build_soft_spread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import Crowd, Snapshot
+from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
     from k8slab.domain.arrays import Floats
     from k8slab.kernels.scheduling.gpu_fit import Gpus
-    from k8slab.kernels.scheduling.score_index import Board, Promises
+    from k8slab.kernels.scheduling.score_index import NominatedPods, ScoreIndex
 
-_DESCRIBES: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
+_NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
 # The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
 # The maximum number of rows in the top level of the index, which every lookup scans.
 _TOP_ROWS: Final = 16
-Key = tuple[int, ...]
+ClassKey = tuple[int, ...]
 
 
 @dataclass(eq=False)
-class _Table:
+class _IndexState:
     """A filled score index with spare capacity, and its inputs. Removed nodes stay in it until a rebuild.
 
     K pod classes share C index columns.
@@ -73,70 +86,70 @@ class _Table:
     templates   : the same, by the template of a node that will join
     """
 
-    store: Board
-    board: Board
+    store: ScoreIndex
+    index: ScoreIndex
     rows: Ints
-    place: Ints
-    gone: Floats
+    position: Ints
+    max_removed: Floats
     pods: PodColumns
-    site: npt.NDArray[Any]
+    constraint_class: npt.NDArray[Any]
     samples: Ints
     units: Ints
-    blind: bool
+    ignore_labels: bool
     column: Ints
-    shut: Mask
-    odd: Mask
-    raised: int
+    fallback_columns: Mask
+    needs_fallback: Mask
+    score_offset: int
     soft: SoftSpread | None
-    known: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
+    by_node_key: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
     templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
 
     @cached_property
-    def lone(self) -> Mask | None:
+    def index_only(self) -> Mask | None:
         """bool[K]: the classes that the index alone can place, or None if it can place all of them."""
-        lone = ~self.odd if self.soft is None else ~self.odd & ~self.soft.classes
-        return None if lone.all() else lone
+        index_only = ~self.needs_fallback if self.soft is None else ~self.needs_fallback & ~self.soft.classes
+        return None if index_only.all() else index_only
 
-    def put(self, places: Ints, amounts: Ints, column: Floats) -> int:
+    def put(self, positions: Ints, amounts: Ints, column: Floats) -> int:
         """Write int64[n, R] amounts to an array of the index. See `kernels.scheduling.score_index.put_amounts`."""
-        changed: int = kernels.score_index.put_amounts(places, np.ascontiguousarray(amounts), self.units, column)
+        changed: int = kernels.score_index.put_amounts(positions, np.ascontiguousarray(amounts), self.units, column)
         return changed
 
     def add(self, rows: Ints, allocatable: Ints) -> bool:
         """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False if a rebuild is needed.
         """
-        first, stop, has = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
-        places = np.arange(first, stop)
-        if stop > len(has) or self.put(places, allocatable, has) < 0:
+        first, stop, node_allocatable = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
+        positions = np.arange(first, stop)
+        if stop > len(node_allocatable) or self.put(positions, allocatable, node_allocatable) < 0:
             return False
-        if np.count_nonzero(has[first:stop] > self.board.largest):
+        if np.count_nonzero(node_allocatable[first:stop] > self.index.largest):
             return False
         self.rows = np.concatenate([self.rows, rows])
-        missing = rows.item(-1) + 1 - len(self.place)
+        missing = rows.item(-1) + 1 - len(self.position)
         if missing > 0:
             # Grow geometrically, because nodes are added one at a time.
-            self.place = np.concatenate([self.place, np.full(max(missing, len(self.place)), -1)])
-        self.place[rows] = places
-        self.board = _first_of(self.store, stop)
+            self.position = np.concatenate([self.position, np.full(max(missing, len(self.position)), -1)])
+        self.position[rows] = positions
+        self.index = _index_view(self.store, stop)
         return True
 
-    def keep(self, count: int) -> None:
+    def truncate(self, count: int) -> None:
         """Keep the first `count` nodes. The others never joined, so no class is allowed on them."""
-        self.place[self.rows[count:]] = -1
+        self.position[self.rows[count:]] = -1
         self.store.allocatable[count : len(self.rows)] = 0.0
         self.rows = self.rows[:count]
-        self.board = _first_of(self.store, count)
+        self.index = _index_view(self.store, count)
 
 
-def _first_of(store: Board, nodes: int) -> Board:
+def _index_view(store: ScoreIndex, nodes: int) -> ScoreIndex:
     """Return a view of the index with only its first `nodes` nodes."""
     return store._replace(
         allocatable=store.allocatable[:nodes], requested=store.requested[:nodes], nonzero=store.nonzero[:nodes],
-        allowed=store.allowed[:nodes], bonus=store.bonus[:nodes], liked=store.liked[:nodes],
+        allowed=store.allowed[:nodes], bonus=store.bonus[:nodes], class_bonus=store.class_bonus[:nodes],
     )  # fmt: skip
 
 
-class Player:
+class IndexedPlacer:
     """An incremental placer that keeps a score index, and can fast-forward through pod arrivals and completions.
 
     It makes the same decisions as `Placer`, and falls back to one in two cases. If the policy cannot evaluate nodes
@@ -150,320 +163,320 @@ class Player:
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
         self._policy = replace(policy, post_filter=None)
         self._state = state
-        self._placer = Placer(policy, state, seed=seed)
-        self._draws = policy.ties == "random", np.uint64(seed)
-        self._classes: dict[Key, int] = {}
+        self._fallback = Placer(policy, state, seed=seed)
+        self._tie_break = policy.ties == "random", np.uint64(seed)
+        self._classes: dict[ClassKey, int] = {}
         self._class_of = np.full(0, -1, dtype=np.int64)
-        self._numbered = 0
-        self._specs = -1
+        self._classified = 0
+        self._spec_count = -1
         self._labels: tuple[str, ...] | None = None
         self._sample: list[int] = []
-        self._table: _Table | None = None
-        self._able = policy.checks_fit
-        self._promised = state.node_columns().nominated is not None
-        self._read = state.version
+        self._table: _IndexState | None = None
+        self._supported = policy.checks_fit
+        self._has_nominations = state.node_columns().nominated is not None
+        self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.
         self._stale: set[int] = set()
-        self._crowding = Crowding(state)
+        self._match_counts = MatchCounts(state)
 
     @property
     def path(self) -> str:
         """The execution path: "churn" for the score index, or else the path of the fallback placer."""
-        return "churn" if self._able else self._placer.path
+        return "churn" if self._supported else self._fallback.path
 
     # -- Placement -----------------------------------------------------------------------
 
     def place(self, pod_rows: Ints) -> Ints:
         """Return a node row for each pending pod, decided in order; -1 where no node fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
-        classes = self._ready_for(rows)
-        chosen = None if classes is None or np.count_nonzero(self._filled.odd[classes]) else self._place(rows, classes)
+        classes = self._prepare(rows)
+        chosen = None if classes is None or np.count_nonzero(self._built.needs_fallback[classes]) else self._place(rows, classes)
         if chosen is None:
             self._stale.clear()
-            return self._placer.place(rows)
+            return self._fallback.place(rows)
         return chosen
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
         # The index is used only for policies that choose devices by the default rule.
-        return None if self._able else self._placer.devices(pod_rows)
+        return None if self._supported else self._fallback.devices(pod_rows)
 
     def forget(self, pod_rows: Ints) -> None:
         """Withdraw the decisions for these pods. See `Placer.forget`."""
         # The index needs no action: it rereads every node that it chose before its next decision.
-        self._placer.forget(pod_rows)
+        self._fallback.forget(pod_rows)
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
         """Place pods with the index. Return None if a node needs spread rules that the kernel does not implement."""
-        table, promises = self._filled, self._promises(rows)
+        table, nominations = self._built, self._nominations(rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
             from k8slab.kernels.scheduling.spreading import place_spread
 
-            self._crowding.catch_up()
-            spreads = table.soft.on(self._state.node_columns(), table.rows, self._crowding.here)
+            self._match_counts.catch_up()
+            spreads = table.soft.for_nodes(self._state.node_columns(), table.rows, self._match_counts.counts)
             if spreads is None:
                 return None
-            place_spread(classes, table.column, rows, table.board, table.rows, spreads, self._draws, promises, chosen)
+            place_spread(classes, table.column, rows, table.index, table.rows, spreads, self._tie_break, nominations, chosen)
         else:
-            kernels.score_index.place_each(table.column[classes], rows, table.board, self._draws, promises, chosen)
+            kernels.score_index.place_each(table.column[classes], rows, table.index, self._tie_break, nominations, chosen)
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # The caller may not bind these pods, so their nodes must be read from the state again.
         self._stale.update(chosen[placed].tolist())
         return chosen
 
-    def _promises(self, rows: Ints) -> Promises | None:
+    def _nominations(self, rows: Ints) -> NominatedPods | None:
         """Return the reservations of nominated pods during this batch, or None if there are none."""
-        if not self._somebody_was_promised():
+        if not self._any_nominated():
             return None
-        state, table = self._state, self._filled
+        state, table = self._state, self._built
         pods = np.flatnonzero(state.pod_nominated >= 0)
-        place = table.place[state.pod_nominated[pods]]
-        pods, place = pods[place >= 0], place[place >= 0]
-        held, _, _ = Crowd(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
-        ranks = state.pod_priority.astype(np.int64)
-        kept, shut = np.zeros_like(table.board.requested), np.zeros(len(pods), dtype=np.int32)
-        wants = asked_units(state.schema.names, state.pod_request[pods])
-        return kernels.score_index.Promises(
-            pods, place, ranks[pods], held / table.units.T, ranks[rows], kept, shut, wants
+        position = table.position[state.pod_nominated[pods]]
+        pods, position = pods[position >= 0], position[position >= 0]
+        held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
+        priorities = state.pod_priority.astype(np.int64)
+        reserved, masked = np.zeros_like(table.index.requested), np.zeros(len(pods), dtype=np.int32)
+        gpu_requests = device_requests(state.schema.names, state.pod_request[pods])
+        return kernels.score_index.NominatedPods(
+            pods, position, priorities[pods], held / table.units.T, priorities[rows], reserved, masked, gpu_requests
         )
 
-    def _somebody_was_promised(self) -> bool:
-        self._promised = self._promised and bool((self._state.pod_nominated >= 0).any())
-        return self._promised
+    def _any_nominated(self) -> bool:
+        self._has_nominations = self._has_nominations and bool((self._state.pod_nominated >= 0).any())
+        return self._has_nominations
 
-    def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
-        """Fast-forward through an interval, or return None if that is not possible. See `PlayerPort` for the contract.
+    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
+        """Fast-forward through an interval, or return None if that is not possible. See `FastForwardPlacerPort` for the contract.
         """
-        kinds = self._ready_for(np.concatenate([course.pods.row, course.ends.row]))
-        if kinds is None or self._somebody_was_promised():
+        classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
+        if classes is None or self._any_nominated():
             return None
-        table, coming, there = self._filled, len(course.at_ns), len(self._filled.rows)
-        joins = self._announce(course.joins, templates) if templates else course.joins
+        table, arrivals, node_count = self._built, len(interval.at_ns), len(self._built.rows)
+        joins = self._add_joining_nodes(interval.joins, templates) if templates else interval.joins
         if joins is None:
             return None
         # An arriving pod can emit three events, a pending pod two, and a running pod or a joining node one.
-        most = len(course.ends.row) + coming + 2 * len(course.pods.row) + len(templates)
-        told = Told(_numbers(most), np.empty(most, dtype=np.int8), _numbers(most), _numbers(most))
-        refused_ns, refused = _numbers(coming), _numbers(coming)
-        line = np.concatenate([course.line, refused])
-        plain = self._on_table(course, kinds, joins).plain()
-        before_ns, rows, waiting, sequence, tried, new, joined = kernels.fast_forward.live(
-            plain, table.board[:], table.rows, self._draws, told[:], line, refused_ns, refused
+        max_events = len(interval.completions.row) + arrivals + 2 * len(interval.pods.row) + len(templates)
+        events = EventBuffer(_empty_ints(max_events), np.empty(max_events, dtype=np.int8), _empty_ints(max_events), _empty_ints(max_events))
+        failed_ns, failed = _empty_ints(arrivals), _empty_ints(arrivals)
+        queue = np.concatenate([interval.queue, failed])
+        input_tuples = self._to_index_input(interval, classes, joins).as_tuples()
+        before_ns, rows, pending, sequence, attempts, failures, joined = kernels.fast_forward.fast_forward(
+            input_tuples, table.index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
         )
         if joined < len(templates):
-            table.keep(there + joined)
-        told = Told(told.at_ns[:rows], told.verb[:rows], told.pod[:rows], told.node[:rows])
-        return Lived(told, before_ns, line[:waiting], sequence, tried, refused_ns[:new], refused[:new])
+            table.truncate(node_count + joined)
+        events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
+        return FastForwardResult(events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures])
 
-    def _on_table(self, course: Course, kinds: Ints, joins: Joins) -> Course:
+    def _to_index_input(self, interval: FastForwardInput, classes: Ints, joins: NodeJoins) -> FastForwardInput:
         """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""
-        before_ns, at_ns, pods, ends, line, sequence, rules, _, rounds = course
-        table, come = self._filled, len(pods.row)
-        columns = table.column[kinds]
-        row, _, lifetime_ns, priority, may_wait, may_go, *of_queue = pods
-        if table.lone is not None:
+        before_ns, at_ns, pods, completions, queue, sequence, rules, _, scans = interval
+        table, pod_count = self._built, len(pods.row)
+        columns = table.column[classes]
+        row, _, lifetime_ns, priority, may_wait, may_bind, *queue_state = pods
+        if table.index_only is not None:
             # The index cannot decide for the other classes, so an attempt on such a pod must end the interval.
-            lone = table.lone[kinds[:come]]
-            may_wait, may_go = may_wait & lone, may_go & lone
-        pods = Pods(row, columns[:come], lifetime_ns, priority, may_wait, may_go, *of_queue)
-        ends = Ends(ends.at_ns, ends.row, columns[come:], table.place[ends.node])
-        return Course(before_ns, at_ns, pods, ends, line, sequence, rules, joins, rounds)
+            index_only = table.index_only[classes[:pod_count]]
+            may_wait, may_bind = may_wait & index_only, may_bind & index_only
+        pods = IntervalPods(row, columns[:pod_count], lifetime_ns, priority, may_wait, may_bind, *queue_state)
+        completions = Completions(completions.at_ns, completions.row, columns[pod_count:], table.position[completions.node])
+        return FastForwardInput(before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans)
 
-    def _announce(self, joins: Joins, templates: Sequence[NodeTemplate]) -> Joins | None:
+    def _add_joining_nodes(self, joins: NodeJoins, templates: Sequence[NodeTemplate]) -> NodeJoins | None:
         """Add joining nodes to the index and fill in `joins`. Return None, and change nothing, if that fails."""
-        table = self._filled
-        known = [verdict for verdict in map(self._verdict, templates) if verdict is not None]
-        has = np.array([template.allocatable for template in templates])
-        if len(known) < len(templates) or not self._add(joins.row, has):
+        table = self._built
+        results = [result for result in map(self._template_results, templates) if result is not None]
+        node_allocatable = np.array([template.allocatable for template in templates])
+        if len(results) < len(templates) or not self._add(joins.row, node_allocatable):
             return None
-        places = table.place[joins.row]
-        if len(table.board.liked):
-            table.board.liked[places] = [liked for _, liked in known]
-        return Joins(joins.at_ns, joins.row, joins.group, places, np.array([allowed for allowed, _ in known]))
+        positions = table.position[joins.row]
+        if len(table.index.class_bonus):
+            table.index.class_bonus[positions] = [class_bonus for _, class_bonus in results]
+        return NodeJoins(joins.at_ns, joins.row, joins.group, positions, np.array([allowed for allowed, _ in results]))
 
-    def _verdict(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
+    def _template_results(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
         """Return the static results, (bool[C], int64[C]), for an empty node of a template; None if unsupported."""
-        table = self._filled
+        table = self._built
         if template not in table.templates:
-            told = self._judge(columns_of([template], self._state.schema))
-            if told is None:
+            results = self._evaluate_nodes(template_columns([template], self._state.schema))
+            if results is None:
                 return None
-            allowed, liked = told
-            table.templates[template] = allowed[0], liked[0]
+            allowed, class_bonus = results
+            table.templates[template] = allowed[0], class_bonus[0]
         return table.templates[template]
 
-    def _judge(self, nodes: NodeColumns) -> tuple[Mask, Ints] | None:
+    def _evaluate_nodes(self, nodes: NodeColumns) -> tuple[Mask, Ints] | None:
         """Return the static results, (bool[n, C], int64[n, C]), for new nodes; None if a rebuild is needed."""
-        table, snapshot = self._filled, Snapshot(nodes, self._filled.pods)
-        if not may_look_node_by_node(self._policy, snapshot):
+        table, snapshot = self._built, SchedulingSnapshot(nodes, self._built.pods)
+        if not is_node_local(self._policy, snapshot):
             return None
-        allowed, liked, compares = verdicts(self._policy, snapshot, table.samples)
-        fits = not liked.any() if not len(table.board.liked) else liked.min(initial=0) + table.raised >= 0
-        if not (fits and table.shut[compares[table.site]].all()):
+        allowed, class_bonus, cross_node = static_results(self._policy, snapshot, table.samples)
+        fits = not class_bonus.any() if not len(table.index.class_bonus) else class_bonus.min(initial=0) + table.score_offset >= 0
+        if not (fits and table.fallback_columns[cross_node[table.constraint_class]].all()):
             return None
-        return allowed[:, table.site] & ~table.shut, liked[:, table.site]
+        return allowed[:, table.constraint_class] & ~table.fallback_columns, class_bonus[:, table.constraint_class]
 
-    def settle(self) -> None:
+    def mark_synced(self) -> None:
         """Mark the index as current, after the caller has applied the fast-forward events to the state."""
-        self._read = self._state.version
+        self._synced_version = self._state.version
 
     @property
-    def _filled(self) -> _Table:
+    def _built(self) -> _IndexState:
         assert self._table is not None, "the score index has not been built"
         return self._table
 
     # -- Synchronization with the state -----------------------------------------------------
 
-    def _ready_for(self, rows: Ints) -> Ints | None:
+    def _prepare(self, rows: Ints) -> Ints | None:
         """Update the index, and return the class of each pod, int64[n]; None if the fallback must decide."""
-        if not self._able:
+        if not self._supported:
             return None
-        if self._stale or self._read != self._state.version:
+        if self._stale or self._synced_version != self._state.version:
             self._sync()
-        classes = self._known(rows)
+        classes = self._pod_classes(rows)
         if self._table is None:
             self._build()
-        return classes if self._able else None
+        return classes if self._supported else None
 
     def _sync(self) -> None:
-        changes = self._state.changes(self._read)
-        self._read += len(changes)
-        verbs = {change.verb for change in changes}
-        if "POD_UPDATED" in verbs:
-            self._renumber(np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"]))
-        self._promised |= "NOMINATED" in verbs
+        changes = self._state.changes(self._synced_version)
+        self._synced_version += len(changes)
+        event_types = {change.verb for change in changes}
+        if "POD_UPDATED" in event_types:
+            self._invalidate_pods(np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"]))
+        self._has_nominations |= "NOMINATED" in event_types
         if self._table is None:
             return
-        touched, self._stale = self._stale | _nodes_of(one for one in changes if one.verb not in OF_CONTAINERS), set()
-        in_step = verbs.isdisjoint(_DESCRIBES) or self._hear_of_nodes(changes)
-        if not in_step or (touched and not self._score(_as_rows(touched))):
+        touched, self._stale = self._stale | _changed_nodes(entry for entry in changes if entry.verb not in OF_CONTAINERS), set()
+        in_sync = event_types.isdisjoint(_NODE_EVENTS) or self._sync_nodes(changes)
+        if not in_sync or (touched and not self._sync_usage(_as_rows(touched))):
             self._table = None
 
-    def _renumber(self, rows: Ints) -> None:
+    def _invalidate_pods(self, rows: Ints) -> None:
         """Invalidate the classes of updated pods, and their nodes, which the journal entry does not name."""
         self._stale.update({*self._state.pod_node[rows].tolist()} - {-1})
         self._class_of[rows[rows < len(self._class_of)]] = -1
         if not set(self._sample).isdisjoint(rows.tolist()):
-            self._forget_classes()
-        self._hear_of_specs()
+            self._reset_classes()
+        self._sync_specs()
 
-    def _hear_of_nodes(self, changes: Sequence[Change]) -> bool:
+    def _sync_nodes(self, changes: Sequence[Change]) -> bool:
         """Apply node additions, removals and updates. Return False if a rebuild is needed."""
-        come = _as_rows(_nodes_of(change for change in changes if change.verb == "NODE_ADDED"))
-        if len(come) and not self._add(come, self._state.allocatable.T[come]):
+        added = _as_rows(_changed_nodes(change for change in changes if change.verb == "NODE_ADDED"))
+        if len(added) and not self._add(added, self._state.allocatable.T[added]):
             return False
-        described = _as_rows(_nodes_of(change for change in changes if change.verb in _DESCRIBES))
-        return self._describe(described) and self._resize(described)
+        changed = _as_rows(_changed_nodes(change for change in changes if change.verb in _NODE_EVENTS))
+        return self._sync_static(changed) and self._sync_allocatable(changed)
 
     def _add(self, rows: Ints, allocatable: Ints) -> bool:
         """Append new nodes to the index. Return False if a rebuild is needed."""
-        return not self._has_users_scores and self._filled.add(rows, allocatable)
+        return not self._has_user_scores and self._built.add(rows, allocatable)
 
     @cached_property
-    def _has_users_scores(self) -> bool:
+    def _has_user_scores(self) -> bool:
         return any(isinstance(score, UserScore) for score, _ in self._policy.scores)
 
-    def _forget_classes(self) -> None:
+    def _reset_classes(self) -> None:
         """Discard all pod classes and the index, because a sample pod or the class key changed."""
         self._classes.clear()
         self._sample.clear()
         self._class_of[:] = -1
-        self._numbered = 0
+        self._classified = 0
         self._table = None
 
-    def _score(self, nodes: Ints) -> bool:
+    def _sync_usage(self, nodes: Ints) -> bool:
         """Read these nodes' usage from the state, and rescore them. Return False if a rebuild is needed."""
-        table = self._filled
-        board, places = table.board, table.place[nodes]
-        for amounts, column in zip(self._charged(nodes), (board.requested, board.nonzero), strict=True):
-            if len(column) and table.put(places, amounts.T, column) < 0:
+        table = self._built
+        index, positions = table.index, table.position[nodes]
+        for amounts, column in zip(self._read_usage(nodes), (index.requested, index.nonzero), strict=True):
+            if len(column) and table.put(positions, amounts.T, column) < 0:
                 return False
-        if board.gpus is not None and not _read_devices(board.gpus, places, self._state.node_columns(), nodes):
+        if index.gpus is not None and not _read_devices(index.gpus, positions, self._state.node_columns(), nodes):
             return False
-        kernels.score_index.rescore(places, board)
+        kernels.score_index.rescore(positions, index)
         return True
 
-    def _charged(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """Return the nodes' requested and NonZeroRequested, int64[R, n] each, as a `Snapshot` computes them.
+    def _read_usage(self, nodes: Ints) -> tuple[Ints, Ints]:
+        """Return the nodes' requested and NonZeroRequested, int64[R, n] each, as a `SchedulingSnapshot` computes them.
 
         Both are the same array if no pod makes them differ.
         """
-        holds = self._state.requested[:, nodes]
-        if not len(self._filled.board.nonzero):
-            return holds, holds
-        nonzero = holds.copy()
-        for place, node in enumerate(nodes.tolist()):
+        requested = self._state.requested[:, nodes]
+        if not len(self._built.index.nonzero):
+            return requested, requested
+        nonzero = requested.copy()
+        for position, node in enumerate(nodes.tolist()):
             pods = self._state.pod_columns(self._state.pods_on(node))
-            for amounts, extra in zip((holds, nonzero), Crowd(pods, pods.schema).extras(), strict=True):
-                amounts[:, place] += extra.sum(axis=0)
-        return holds, nonzero
+            for amounts, extra in zip((requested, nonzero), PodSet(pods, pods.schema).extras(), strict=True):
+                amounts[:, position] += extra.sum(axis=0)
+        return requested, nonzero
 
-    def _resize(self, nodes: Ints) -> bool:
+    def _sync_allocatable(self, nodes: Ints) -> bool:
         """Read these nodes' allocatable amounts from the state. Return False if a rebuild is needed."""
-        table, board = self._filled, self._filled.board
-        changes = table.put(table.place[nodes], self._state.allocatable.T[nodes], board.allocatable)
+        table, index = self._built, self._built.index
+        changes = table.put(table.position[nodes], self._state.allocatable.T[nodes], index.allocatable)
         if changes < 0:
             return False
-        if changes and (board.allocatable.max(axis=0, initial=0.0) != board.largest).any():
+        if changes and (index.allocatable.max(axis=0, initial=0.0) != index.largest).any():
             # Some scores are normalized by the largest node, so its size must not change.
-            largest = np.maximum(board.allocatable.max(axis=0, initial=0.0), table.gone)
-            return not (largest != board.largest).any()
+            largest = np.maximum(index.allocatable.max(axis=0, initial=0.0), table.max_removed)
+            return not (largest != index.largest).any()
         return True
 
-    def _describe(self, rows: Ints) -> bool:
+    def _sync_static(self, rows: Ints) -> bool:
         """Update these nodes' static results. Return False if they need a score that the index lacks."""
-        table, columns = self._filled, self._state.node_columns()
-        told = {row: description(columns, row, table.blind) for row in rows.tolist()}
-        new = {row: one for row, one in told.items() if one not in table.known}
+        table, columns = self._built, self._state.node_columns()
+        keys = {row: node_key(columns, row, table.ignore_labels) for row in rows.tolist()}
+        new = {row: key for row, key in keys.items() if key not in table.by_node_key}
         if new:
-            judged = self._judge(columns.take(np.array([*new])))
-            if judged is None:
+            results = self._evaluate_nodes(columns.take(np.array([*new])))
+            if results is None:
                 return False
-            table.known.update(zip(new.values(), zip(*judged, strict=True), strict=True))
-        for row, one in told.items():
-            table.board.allowed[table.place[row]], liked = table.known[one]
-            if len(table.board.liked):
-                table.board.liked[table.place[row]] = liked
+            table.by_node_key.update(zip(new.values(), zip(*results, strict=True), strict=True))
+        for row, key in keys.items():
+            table.index.allowed[table.position[row]], class_bonus = table.by_node_key[key]
+            if len(table.index.class_bonus):
+                table.index.class_bonus[table.position[row]] = class_bonus
         return True
 
-    def _hear_of_specs(self) -> None:
+    def _sync_specs(self) -> None:
         """Invalidate the index if there are new pod specs, and the classes if these select by new labels."""
         pods = self._state.pod_columns(np.zeros(0, dtype=np.int64))
-        if len(pods.specs.values) == self._specs:
+        if len(pods.specs.values) == self._spec_count:
             return
-        self._specs, self._table = len(pods.specs.values), None
-        labels = labels_asked(self._policy, self._state.node_columns(), pods)
+        self._spec_count, self._table = len(pods.specs.values), None
+        labels = selector_label_keys(self._policy, self._state.node_columns(), pods)
         if labels != self._labels:
             self._labels = labels
-            self._forget_classes()
+            self._reset_classes()
 
-    def _known(self, rows: Ints) -> Ints:
+    def _pod_classes(self, rows: Ints) -> Ints:
         """Return the classes of these pods, int64[n]. A new class invalidates the index."""
-        there = self._state.pod_count
-        if there > len(self._class_of):
-            self._class_of = np.concatenate([self._class_of, np.full(max(there, 64), -1)])
-        if there > self._numbered:
-            self._hear_of_specs()
+        pod_count = self._state.pod_count
+        if pod_count > len(self._class_of):
+            self._class_of = np.concatenate([self._class_of, np.full(max(pod_count, 64), -1)])
+        if pod_count > self._classified:
+            self._sync_specs()
             # Classify future arrivals too, so that the index is rebuilt once instead of in every interval. Skip bound
             # pods, which are rarely scheduled again.
-            new = np.arange(self._numbered, there)
-            self._number(new[self._state.pod_node[new] < 0])
-            self._numbered = there
+            new = np.arange(self._classified, pod_count)
+            self._classify(new[self._state.pod_node[new] < 0])
+            self._classified = pod_count
         classes = self._class_of[rows]
         if np.count_nonzero(classes < 0):
-            self._number(rows[classes < 0])
+            self._classify(rows[classes < 0])
             classes = self._class_of[rows]
         return classes
 
-    def _number(self, rows: Ints) -> None:
+    def _classify(self, rows: Ints) -> None:
         pods = self._state.pod_columns(rows)
         codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
         if self._labels is not None:
             codes += [pods.namespaces.codes, *(pods.labels[key].codes for key in self._labels if key in pods.labels)]
         keys = np.column_stack([pods.requests, *codes])
-        where, first = grouped(keys)
+        inverse, first = group_equal_rows(keys)
         numbers = []
         for key, sample in zip(map(tuple, keys[first].tolist()), rows[first].tolist(), strict=True):
             if key not in self._classes:
@@ -471,49 +484,49 @@ class Player:
                 self._sample.append(sample)
                 self._table = None
             numbers.append(self._classes[key])
-        self._class_of[rows] = np.array(numbers, dtype=np.int64)[where]
+        self._class_of[rows] = np.array(numbers, dtype=np.int64)[inverse]
 
     def _build(self) -> None:
         """Build the index for all live nodes and all known classes."""
         sample = np.array(self._sample, dtype=np.int64)
         nodes = replace(self._state.node_columns(), nominated=None)
         snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
-        problem = Problem.of(self._policy, snapshot) if may_look_node_by_node(self._policy, snapshot) else None
+        problem = EncodedProblem.from_snapshot(self._policy, snapshot) if is_node_local(self._policy, snapshot) else None
         # Static scores can be negative, so the score range can be twice the maximum.
-        if problem is None or 2 * problem.highest >= 2**31 - 1:
-            self._able = False
+        if problem is None or 2 * problem.max_score >= 2**31 - 1:
+            self._supported = False
             return
-        site, samples = sites(snapshot.pods, problem.first)
-        here = np.flatnonzero(snapshot.nodes.alive)
-        allowed, liked, compares = verdicts(self._policy, snapshot, samples)
-        where = site[problem.pod_class]
-        soft = soft_spread(self._policy, snapshot, self._crowding)
-        odd = heeds_others(self._policy, snapshot) | compares[where]
+        constraint_class, samples = constraint_classes(snapshot.pods, problem.first)
+        live_nodes = np.flatnonzero(snapshot.nodes.alive)
+        allowed, class_bonus, cross_node = static_results(self._policy, snapshot, samples)
+        class_constraints = constraint_class[problem.pod_class]
+        soft = build_soft_spread(self._policy, snapshot, self._match_counts)
+        needs_fallback = depends_on_other_pods(self._policy, snapshot) | cross_node[class_constraints]
         # Classes that differ only in labels share a column.
-        amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.gained])[:, problem.pod_class]
-        column, first = grouped(np.column_stack([*amounts, where, odd]).astype(np.int64))
-        shut, where = odd[first], where[first]
-        raised = -int(liked.min(initial=0))
-        room, asks = len(here) + max(_RESERVE, len(here) // 2), problem.pod_class[first]
-        store = _room_for(problem, asks, room, self._draws[0], likes=bool(liked.any()))
-        store.bonus[:] = raised
-        if problem.gpu_want is not None:
-            store = store._replace(gpus=_board_devices(nodes, here, room, problem.gpu_want[asks]))
-        board = _first_of(store, len(here))
-        board.allocatable[:], board.requested[:] = problem.allocatable.T[here], problem.requested.T[here]
+        amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, problem.pod_class]
+        column, first = group_equal_rows(np.column_stack([*amounts, class_constraints, needs_fallback]).astype(np.int64))
+        fallback_columns, class_constraints = needs_fallback[first], class_constraints[first]
+        score_offset = -int(class_bonus.min(initial=0))
+        capacity, column_classes = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2), problem.pod_class[first]
+        store = _allocate_index(problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any()))
+        store.bonus[:] = score_offset
+        if problem.gpu_request is not None:
+            store = store._replace(gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes]))
+        index = _index_view(store, len(live_nodes))
+        index.allocatable[:], index.requested[:] = problem.allocatable.T[live_nodes], problem.requested.T[live_nodes]
         if problem.adjusted:
-            board.nonzero[:] = problem.nonzero.T[here]
-        board.allowed[:] = allowed[here][:, where] & ~shut
-        board.bonus[:] += problem.bonus[here]
-        if len(board.liked):
-            board.liked[:] = liked[here][:, where]
-        kernels.score_index.rescore(np.arange(len(here)), board)
-        place = np.full(problem.nodes, -1, dtype=np.int64)
-        place[here] = np.arange(len(here))
-        gone = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
-        self._table = _Table(
-            store, board, here, place, gone, snapshot.pods, where, samples, problem.units,
-            is_blind(self._policy, snapshot.pods), column.astype(np.int64), shut, odd, raised, soft,
+            index.nonzero[:] = problem.nonzero.T[live_nodes]
+        index.allowed[:] = allowed[live_nodes][:, class_constraints] & ~fallback_columns
+        index.bonus[:] += problem.bonus[live_nodes]
+        if len(index.class_bonus):
+            index.class_bonus[:] = class_bonus[live_nodes][:, class_constraints]
+        kernels.score_index.rescore(np.arange(len(live_nodes)), index)
+        position = np.full(problem.nodes, -1, dtype=np.int64)
+        position[live_nodes] = np.arange(len(live_nodes))
+        max_removed = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
+        self._table = _IndexState(
+            store, index, live_nodes, position, max_removed, snapshot.pods, class_constraints, samples, problem.units,
+            ignores_node_labels(self._policy, snapshot.pods), column.astype(np.int64), fallback_columns, needs_fallback, score_offset, soft,
         )  # fmt: skip
         self._stale.clear()
 
@@ -521,23 +534,23 @@ class Player:
         return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._sample):,} classes>"
 
 
-def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_drawn: bool, *, likes: bool) -> Board:
+def _allocate_index(problem: EncodedProblem, column_classes: npt.NDArray[np.int32], nodes: int, random_ties: bool, *, has_class_bonus: bool) -> ScoreIndex:
     """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
     from k8slab.kernels.scheduling.scan import REQUEST
-    from k8slab.kernels.scheduling.score_index import Board
+    from k8slab.kernels.scheduling.score_index import ScoreIndex
 
-    classes, resources, pair = len(asks), len(problem.units), pair_of(problem)
+    classes, resources, fused = len(column_classes), len(problem.units), fused_scorer(problem)
     levels, rows, strips = [0], nodes, -(-classes // LANES)
     while len(levels) < 3 or rows > _TOP_ROWS:
         levels.append(levels[-1] + rows + -rows % FANOUT)
         rows = -(-rows // FANOUT)
     levels.append(levels[-1] + rows + -rows % FANOUT)
-    amount = np.ascontiguousarray(np.array([problem.request, problem.held, problem.scored, problem.gained])[:, :, asks])
-    of_use, *of_resources, of_balance = np.zeros(4) if pair is None else pair.weight
-    return Board(
-        points=np.zeros((strips, levels[-1], LANES), dtype=np.int32),
-        ties=np.zeros((strips, levels[-1] - levels[1] if is_drawn else 0, LANES), dtype=np.int32),
+    amount = np.ascontiguousarray(np.array([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, :, column_classes])
+    allocation_weight, *resource_weights, balance_weight = np.zeros(4) if fused is None else fused.weight
+    return ScoreIndex(
+        encoded=np.zeros((strips, levels[-1], LANES), dtype=np.int32),
+        ties=np.zeros((strips, levels[-1] - levels[1] if random_ties else 0, LANES), dtype=np.int32),
         levels=np.array(levels),
         allocatable=np.zeros((nodes, resources)),
         requested=np.zeros((nodes, resources)),
@@ -545,45 +558,45 @@ def _room_for(problem: Problem, asks: npt.NDArray[np.int32], nodes: int, is_draw
         amount=amount,
         allowed=np.zeros((nodes, classes), dtype=np.bool_),
         bonus=np.zeros(nodes),
-        liked=np.zeros((nodes if likes else 0, classes), dtype=np.int32),
-        most=amount[REQUEST].max(axis=1, initial=0.0),
+        class_bonus=np.zeros((nodes if has_class_bonus else 0, classes), dtype=np.int32),
+        max_request=amount[REQUEST].max(axis=1, initial=0.0),
         largest=problem.scoring.largest,
-        scoring=problem.scoring if pair is None else None,
-        pair=pair,
-        weights=np.array([[of_use, *of_resources, 0.0], [0.0, *of_resources, of_balance]]),
+        scoring=problem.scoring if fused is None else None,
+        fused=fused,
+        weights=np.array([[allocation_weight, *resource_weights, 0.0], [0.0, *resource_weights, balance_weight]]),
     )
 
 
-def _board_devices(nodes: NodeColumns, rows: Ints, room: int, want: Ints) -> Gpus:
+def _index_devices(nodes: NodeColumns, rows: Ints, capacity: int, gpu_request: Ints) -> Gpus:
     """Return the GPU devices of an index for `capacity` nodes, of which `rows` come first."""
     from k8slab.kernels.scheduling.gpu_fit import Gpus
 
     width = free_devices(nodes, rows[:0])[0].shape[1]
-    free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (room, 2))
-    gpus = Gpus(free, np.full(room, -1), np.full(room, np.inf), want.astype(np.float64), scratch)
+    free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (capacity, 2))
+    gpus = Gpus(free, np.full(capacity, -1), np.full(capacity, np.inf), gpu_request.astype(np.float64), scratch)
     _read_devices(gpus, np.arange(len(rows)), nodes, rows)
     return gpus
 
 
-def _read_devices(gpus: Gpus, places: Ints, nodes: NodeColumns, rows: Ints) -> bool:
+def _read_devices(gpus: Gpus, positions: Ints, nodes: NodeColumns, rows: Ints) -> bool:
     """Copy the devices of node `rows` to the index; return False if a node has more devices than it can hold."""
     free, size = free_devices(nodes, rows)
     if free.shape[1] != gpus.free.shape[1]:
         return False
-    gpus.free[places], gpus.size[places], gpus.limit[places] = free, size, request_limits(free, size)
+    gpus.free[positions], gpus.size[positions], gpus.limit[positions] = free, size, request_limits(free, size)
     return True
 
 
-def _nodes_of(changes: Iterable[Change]) -> set[int]:
-    found: set[int] = set()
+def _changed_nodes(changes: Iterable[Change]) -> set[int]:
+    nodes: set[int] = set()
     for change in changes:
-        found.update(change.node_rows.tolist())
-    return found - {-1}
+        nodes.update(change.node_rows.tolist())
+    return nodes - {-1}
 
 
 def _as_rows(nodes: set[int]) -> Ints:
     return np.array(sorted(nodes), dtype=np.int64)
 
 
-def _numbers(count: int) -> Ints:
+def _empty_ints(count: int) -> Ints:
     return np.empty(count, dtype=np.int64)

@@ -12,14 +12,14 @@ from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selector_mask
-from k8slab.policies.engine.compiled import grouped
+from k8slab.policies.engine.compiled import group_equal_rows
 
 _POD_UPDATED = VERBS.index("POD_UPDATED")
 # A namespace and a label selector.
-Group = tuple[str, Selector]
+NamespacedSelector = tuple[str, Selector]
 
 
-class Crowding:
+class MatchCounts:
     """Counts the pods on each node that match each selector. Like topology spreading, it skips terminating pods.
 
     counts : int64[G, >= N]  the number of matching pods, by selector and node row
@@ -27,92 +27,92 @@ class Crowding:
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
-        self._groups: dict[Group, int] = {}
-        self._begin()
+        self._selectors: dict[NamespacedSelector, int] = {}
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         """Discard everything except the selectors."""
-        self._labels = sorted({rule.key for _, selector in self._groups for rule in selector})
-        self._kinds: dict[tuple[int, ...], int] = {}
-        self._pods = 0
+        self._labels = sorted({rule.key for _, selector in self._selectors for rule in selector})
+        self._label_classes: dict[tuple[int, ...], int] = {}
+        self._pod_count = 0
         # Each pod's label class and the node on which it is counted (or -1), int64[>= P]; and the selectors that match
         # each label class, bool[K, G].
-        self._kind_of: Ints = np.zeros(0, dtype=np.int64)
-        self._belongs: npt.NDArray[np.bool_] = np.zeros((0, len(self._groups)), dtype=np.bool_)
-        self._at: Ints = np.zeros(0, dtype=np.int64)
-        self.here: Ints = np.zeros((len(self._groups), 0), dtype=np.int64)
-        self._read = -1
+        self._label_class_of: Ints = np.zeros(0, dtype=np.int64)
+        self._matches: npt.NDArray[np.bool_] = np.zeros((0, len(self._selectors)), dtype=np.bool_)
+        self._counted_on: Ints = np.zeros(0, dtype=np.int64)
+        self.counts: Ints = np.zeros((len(self._selectors), 0), dtype=np.int64)
+        self._synced_version = -1
 
-    def number(self, groups: Sequence[Group]) -> Ints:
+    def register(self, selectors: Sequence[NamespacedSelector]) -> Ints:
         """Register selectors, and return their rows in `counts`, int64[n]."""
-        known = len(self._groups)
-        numbers = [self._groups.setdefault(group, len(self._groups)) for group in groups]
-        if len(self._groups) > known:
-            self._begin()
+        known = len(self._selectors)
+        numbers = [self._selectors.setdefault(row, len(self._selectors)) for row in selectors]
+        if len(self._selectors) > known:
+            self._reset()
         return np.array(numbers, dtype=np.int64)
 
-    def belong(self, pod_rows: Ints) -> Ints:
+    def match(self, pod_rows: Ints) -> Ints:
         """Return int64[n, G]: 1 where a pod matches a selector."""
         self._grow()
-        return self._belongs[self._kind_of[pod_rows]].astype(np.int64)
+        return self._matches[self._label_class_of[pod_rows]].astype(np.int64)
 
     def catch_up(self) -> None:
         """Apply the changes to the state since the last call."""
         state, version = self._state, self._state.version
-        if self._read == version:
+        if self._synced_version == version:
             return
         self._grow()
-        if self._read < 0:
+        if self._synced_version < 0:
             pods = np.flatnonzero(state.pod_node >= 0)
         else:
-            record = state.record(self._read)
-            said = np.unique(record.pod[record.verb == _POD_UPDATED])
-            if len(said):
-                self._move(said, np.full(len(said), -1))
-                self._number(said)
+            record = state.record(self._synced_version)
+            updated = np.unique(record.pod[record.verb == _POD_UPDATED])
+            if len(updated):
+                self._move(updated, np.full(len(updated), -1))
+                self._classify(updated)
             pods = record.pod[record.pod >= 0]
-        self._read = version
-        counts = np.asarray(self._belongs.any(axis=1))
-        pods = np.unique(pods[counts[self._kind_of[pods]]])
+        self._synced_version = version
+        matches_any = np.asarray(self._matches.any(axis=1))
+        pods = np.unique(pods[matches_any[self._label_class_of[pods]]])
         self._move(pods, np.where(state.pod_leaving[pods] == 0, state.pod_node[pods], -1))
 
     def _move(self, pods: Ints, nodes: Ints) -> None:
         """Count these pods on these nodes instead of their previous ones; -1 for no node."""
-        for at, by in ((self._at[pods], -1), (nodes, 1)):
-            there = np.flatnonzero(at >= 0)
-            if len(there):
-                np.add.at(self.here.T, at[there], by * self._belongs[self._kind_of[pods[there]]])
-        self._at[pods] = nodes
+        for node_rows, sign in ((self._counted_on[pods], -1), (nodes, 1)):
+            on_node = np.flatnonzero(node_rows >= 0)
+            if len(on_node):
+                np.add.at(self.counts.T, node_rows[on_node], sign * self._matches[self._label_class_of[pods[on_node]]])
+        self._counted_on[pods] = nodes
 
     def _grow(self) -> None:
         pods, nodes = self._state.pod_count, self._state.node_count
-        if nodes > self.here.shape[1]:
-            more = max(nodes, 2 * self.here.shape[1]) - self.here.shape[1]
-            self.here = np.concatenate([self.here, np.zeros((len(self.here), more), dtype=np.int64)], axis=1)
-        if pods > len(self._at):
+        if nodes > self.counts.shape[1]:
+            extra = max(nodes, 2 * self.counts.shape[1]) - self.counts.shape[1]
+            self.counts = np.concatenate([self.counts, np.zeros((len(self.counts), extra), dtype=np.int64)], axis=1)
+        if pods > len(self._counted_on):
             # Grow geometrically, because workloads create pods one at a time.
-            more = max(pods, 2 * len(self._at)) - len(self._at)
-            self._kind_of = np.concatenate([self._kind_of, np.zeros(more, dtype=np.int64)])
-            self._at = np.concatenate([self._at, np.full(more, -1)])
-        if pods > self._pods:
-            self._number(np.arange(self._pods, pods))
-            self._pods = pods
+            extra = max(pods, 2 * len(self._counted_on)) - len(self._counted_on)
+            self._label_class_of = np.concatenate([self._label_class_of, np.zeros(extra, dtype=np.int64)])
+            self._counted_on = np.concatenate([self._counted_on, np.full(extra, -1)])
+        if pods > self._pod_count:
+            self._classify(np.arange(self._pod_count, pods))
+            self._pod_count = pods
 
-    def _number(self, rows: Ints) -> None:
+    def _classify(self, rows: Ints) -> None:
         pods = self._state.pod_columns(rows)
         labels = [pods.labels.get(key) or Codes.none(len(rows)) for key in self._labels]
         codes = np.column_stack([pods.namespaces.codes, *(column.codes for column in labels)]).astype(np.int64)
-        where, first = grouped(codes)
+        inverse, first = group_equal_rows(codes)
         keys = [tuple(key) for key in codes[first].tolist()]
-        new = [place for place, key in enumerate(keys) if key not in self._kinds]
+        new = [position for position, key in enumerate(keys) if key not in self._label_classes]
         if new:
-            self._kinds.update({keys[place]: len(self._kinds) + k for k, place in enumerate(new)})
+            self._label_classes.update({keys[position]: len(self._label_classes) + k for k, position in enumerate(new)})
             samples = self._state.pod_columns(rows[first[new]])
-            self._belongs = np.concatenate([self._belongs, self._of_kinds(samples)])
-        self._kind_of[rows] = np.array([self._kinds[key] for key in keys], dtype=np.int64)[where]
+            self._matches = np.concatenate([self._matches, self._match_selectors(samples)])
+        self._label_class_of[rows] = np.array([self._label_classes[key] for key in keys], dtype=np.int64)[inverse]
 
-    def _of_kinds(self, pods: PodColumns) -> npt.NDArray[np.bool_]:
-        found = np.zeros((len(pods), len(self._groups)), dtype=np.bool_)
-        for (namespace, selector), group in self._groups.items():
-            found[:, group] = selector_mask(selector, pods.labels, len(pods)) & pods.namespaces.equals(namespace)
-        return found
+    def _match_selectors(self, pods: PodColumns) -> npt.NDArray[np.bool_]:
+        matches = np.zeros((len(pods), len(self._selectors)), dtype=np.bool_)
+        for (namespace, selector), row in self._selectors.items():
+            matches[:, row] = selector_mask(selector, pods.labels, len(pods)) & pods.namespaces.equals(namespace)
+        return matches

@@ -10,33 +10,33 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes, is_idle, is_static
-from k8slab.policies.plugins.base import Decision, asks
+from k8slab.policies.plugins.base import Decision, call_optional
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 # For a pod without a spec, the static result of these filters depends only on the node's state and taints.
-_BLIND: Final = (plugins.NodeUnschedulable, plugins.NodeName, plugins.TaintToleration, plugins.NodeResourcesFit)
+_LABEL_FREE_FILTERS: Final = (plugins.NodeUnschedulable, plugins.NodeName, plugins.TaintToleration, plugins.NodeResourcesFit)
 
 
-def is_blind(policy: Policy, pods: PodColumns) -> bool:
+def ignores_node_labels(policy: Policy, pods: PodColumns) -> bool:
     """Return whether a node's state and taints are the only static attributes that matter to these pods."""
     static = [item for profile in policy.profiles for item in profile.filters if is_static(item)]
     affinity = [item for item in static if type(item) is plugins.NodeAffinity]
-    known = all(type(item) in _BLIND or item in affinity for item in static)
-    asks = any(item.added_required is not None for item in affinity)
-    return known and not asks and not len(pods.specs.values)
+    label_free = all(type(item) in _LABEL_FREE_FILTERS or item in affinity for item in static)
+    adds_affinity = any(item.added_required is not None for item in affinity)
+    return label_free and not adds_affinity and not len(pods.specs.values)
 
 
-def description(nodes: NodeColumns, row: int, blind: bool) -> Any:
+def node_key(nodes: NodeColumns, row: int, ignore_labels: bool) -> Any:
     """Return a key that is equal for nodes with equal static filter results."""
-    words = nodes.state.item(row), nodes.alive.item(row), nodes.taints.codes.item(row), nodes.images.codes.item(row)
-    if blind:
-        return words
+    attributes = nodes.state.item(row), nodes.alive.item(row), nodes.taints.codes.item(row), nodes.images.codes.item(row)
+    if ignore_labels:
+        return attributes
     labels = tuple(int(column.codes[row]) for column in nodes.labels.values())
-    return words, labels, nodes.allocatable[:, row].tobytes()
+    return attributes, labels, nodes.allocatable[:, row].tobytes()
 
 
-def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints, Mask]:
+def static_results(policy: Policy, snapshot: SchedulingSnapshot, pods: Ints) -> tuple[Mask, Ints, Mask]:
     """Evaluate the static filters and scores on every node for some pods of a snapshot.
 
     Returns three arrays:
@@ -46,7 +46,7 @@ def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints
     bool[n]      whether the pod's scores cannot be normalized node by node; its scores are then 0
     """
     allowed = np.zeros((len(snapshot.nodes), len(pods)), dtype=np.bool_)
-    liked, compares = np.zeros(allowed.shape, dtype=np.int64), np.zeros(len(pods), dtype=np.bool_)
+    class_bonus, cross_node = np.zeros(allowed.shape, dtype=np.int64), np.zeros(len(pods), dtype=np.bool_)
     scores = [(score, weight) for score, weight in policy.scores if not is_idle(score, snapshot)]
     for column, pod in enumerate(pods.tolist()):
         allowed[:, column] = allowed_nodes(policy, snapshot, pod)
@@ -54,26 +54,26 @@ def verdicts(policy: Policy, snapshot: Snapshot, pods: Ints) -> tuple[Mask, Ints
         for score, weight in scores:
             if hasattr(score, "by_itself"):
                 part = score.by_itself(decision)
-                compares[column] |= part is None
-                liked[:, column] += 0 if part is None else (weight * part).astype(np.int64)
-    liked[:, compares] = 0
-    return allowed, liked, compares
+                cross_node[column] |= part is None
+                class_bonus[:, column] += 0 if part is None else (weight * part).astype(np.int64)
+    class_bonus[:, cross_node] = 0
+    return allowed, class_bonus, cross_node
 
 
-def heeds_others(policy: Policy, snapshot: Snapshot) -> Mask:
+def depends_on_other_pods(policy: Policy, snapshot: SchedulingSnapshot) -> Mask:
     """Return bool[P]: the pods to schedule whose placement can depend on other pods."""
     items = [item for item in (*policy.filters, *(score for score, _ in policy.scores)) if not is_idle(item, snapshot)]
     items = [item for item in items if hasattr(item, "heeds_others")]
-    heeds = np.zeros(len(snapshot.pods), dtype=np.bool_)
-    for pod in range(len(heeds)) if items else ():
+    dependent = np.zeros(len(snapshot.pods), dtype=np.bool_)
+    for pod in range(len(dependent)) if items else ():
         decision = Decision.on(snapshot, pod)
-        heeds[pod] = any(asks(item, "heeds_others", decision) for item in items)
-    return heeds
+        dependent[pod] = any(call_optional(item, "heeds_others", decision) for item in items)
+    return dependent
 
 
-def labels_asked(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tuple[str, ...] | None:
+def selector_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tuple[str, ...] | None:
     """Return the label keys by which plugins select pods, or None if they use neither labels nor namespaces."""
-    snapshot = Snapshot(nodes, pods)
+    snapshot = SchedulingSnapshot(nodes, pods)
     items = (*policy.filters, *(score for score, _ in policy.scores))
-    asking = [item for item in dict.fromkeys(items) if hasattr(item, "label_keys") and not is_idle(item, snapshot)]
-    return tuple(sorted({key for item in asking for key in item.label_keys(snapshot)})) if asking else None
+    selecting = [item for item in dict.fromkeys(items) if hasattr(item, "label_keys") and not is_idle(item, snapshot)]
+    return tuple(sorted({key for item in selecting for key in item.label_keys(snapshot)})) if selecting else None

@@ -14,14 +14,14 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.errors import StateConflict
 from k8slab.policies.engine.dispatch import place
-from k8slab.policies.engine.stepwise import Run, place_stepwise
+from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions, Path
 from k8slab.policies.ties import Ties, check_ties
 from k8slab.validation import check_seed
 
 # After these events, a pod is no longer assumed on its chosen node.
-_MOVES: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")
+_ENDS_ASSUMPTION: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")
 
 
 class Placer:
@@ -79,7 +79,7 @@ class Placer:
         # With node sampling: the pods of the last batch, and the start position of each search.
         self._searches: tuple[Ints, Ints] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
         with state.lock:
-            self._read = len(state.changes(0))
+            self._synced_version = len(state.changes(0))
 
     @property
     def path(self) -> Path:
@@ -89,10 +89,10 @@ class Placer:
     def sync(self) -> None:
         """Apply the changes to the state since the last call. `place` calls this first."""
         with self._state.lock:
-            changes = self._state.changes(self._read)
-            self._read += len(changes)
+            changes = self._state.changes(self._synced_version)
+            self._synced_version += len(changes)
             for change in changes:
-                self._note(change)
+                self._apply_change(change)
 
     def place(self, pod_rows: npt.ArrayLike) -> Ints:
         """Return a node row for each pod, decided in order; -1 where no node fits.
@@ -103,7 +103,7 @@ class Placer:
         rows = np.array(pod_rows, dtype=np.int64, ndmin=1)
         with self._state.lock:
             self.sync()
-            self._refuse(rows)
+            self._check_placeable(rows)
             chosen = self._decide(rows)
         self._assumed.update((pod, node) for pod, node in zip(rows.tolist(), chosen.tolist(), strict=True) if node >= 0)
         return chosen
@@ -117,25 +117,25 @@ class Placer:
 
         A policy that samples nodes resumes from where it started the search for the first of them.
         """
-        gone = [pod for pod in np.array(pod_rows, dtype=np.int64, ndmin=1).tolist() if pod in self._assumed]
-        for pod in gone:
+        withdrawn = [pod for pod in np.array(pod_rows, dtype=np.int64, ndmin=1).tolist() if pod in self._assumed]
+        for pod in withdrawn:
             self._assumed.pop(pod, None)
         rows, starts = self._searches
-        if np.isin(gone, rows).any():
-            self._search_start = int(starts[np.isin(rows, gone)][0])
+        if np.isin(withdrawn, rows).any():
+            self._search_start = int(starts[np.isin(rows, withdrawn)][0])
 
     # -- State changes and validation ------------------------------------------------
 
-    def _note(self, change: Change) -> None:
+    def _apply_change(self, change: Change) -> None:
         """Stop assuming the pods that the state has bound or removed."""
-        if change.verb in _MOVES and self._assumed:
+        if change.verb in _ENDS_ASSUMPTION and self._assumed:
             for pod in change.pod_rows.tolist():
                 self._assumed.pop(pod, None)
 
-    def _refuse(self, rows: Ints) -> None:
-        state, twice = self._state, np.unique(rows)
-        assert len(twice) == len(rows), "duplicate pod rows in one call"
-        assert not len(rows) or 0 <= twice[0] <= twice[-1] < len(state.pod_node), f"pod rows out of range: {rows}"
+    def _check_placeable(self, rows: Ints) -> None:
+        state, distinct = self._state, np.unique(rows)
+        assert len(distinct) == len(rows), "duplicate pod rows in one call"
+        assert not len(rows) or 0 <= distinct[0] <= distinct[-1] < len(state.pod_node), f"pod rows out of range: {rows}"
         for pod in rows.tolist():
             node = self._assumed.get(pod, int(state.pod_node[pod]))
             if node >= 0:
@@ -147,7 +147,7 @@ class Placer:
     # -- Placement -------------------------------------------------------------------
 
     def _decide(self, rows: Ints) -> Ints:
-        decisions = self._afresh(self._nodes(), rows)
+        decisions = self._place_on_snapshot(self._nodes(), rows)
         self._path, self._search_start = decisions.path, decisions.next_start
         if (devices := decisions.devices) is not None:
             self._devices = dict(zip(rows.tolist(), devices[len(devices) - len(rows) :], strict=True))
@@ -155,16 +155,16 @@ class Placer:
             self._searches = rows, decisions.starts[len(decisions.starts) - len(rows) :]
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)
 
-    def _afresh(self, nodes: NodeColumns, rows: Ints) -> Decisions:
+    def _place_on_snapshot(self, nodes: NodeColumns, rows: Ints) -> Decisions:
         """Place the pods on a new snapshot that includes the assumed pods."""
-        before = np.array(list(self._assumed), dtype=np.int64)
-        pods = self._state.pod_columns(np.concatenate([before, rows]))
-        if not len(before):
+        assumed = np.array(list(self._assumed), dtype=np.int64)
+        pods = self._state.pod_columns(np.concatenate([assumed, rows]))
+        if not len(assumed):
             return place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
-        run = Run(self._policy, self._policy.snapshot(nodes, pods), self._seed, self._ties)
+        run = PlacementRun(self._policy, self._policy.snapshot(nodes, pods), self._seed, self._ties)
         run.snapshot.search_start = self._search_start
-        run.snapshot.assume_all(np.arange(len(before)), np.array(list(self._assumed.values()), dtype=np.int64))
-        return place_stepwise(run, lambda done: None, len(before))
+        run.snapshot.assume_all(np.arange(len(assumed)), np.array(list(self._assumed.values()), dtype=np.int64))
+        return place_stepwise(run, lambda done: None, len(assumed))
 
     def _nodes(self) -> NodeColumns:
         return replace(self._state.node_columns(), arrays=self._arrays)

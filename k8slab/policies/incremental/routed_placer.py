@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.policy import Policy
 
@@ -21,8 +21,8 @@ class RoutedPlacer:
         self._mixed = Placer(policy, state, seed=seed)
         # Profiles that sample nodes share a search position, which a single Placer must keep.
         indexed = policy.profiles if policy.sampling is None else ()
-        self._by_profile = {one: Player(one.with_ties(policy.ties), state, seed=seed) for one in indexed}
-        self._last: Player | Placer = self._mixed
+        self._by_profile = {profile: IndexedPlacer(profile.with_ties(policy.ties), state, seed=seed) for profile in indexed}
+        self._last: IndexedPlacer | Placer = self._mixed
 
     def place(self, pod_rows: Ints) -> Ints:
         """Return a node row for each pod, decided in order; -1 where no node fits."""

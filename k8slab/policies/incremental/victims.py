@@ -11,49 +11,49 @@ import numpy as np
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
-from k8slab.domain.devices import SLICING_LABEL, asked_units
+from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import VERBS, ClusterStatePort
 from k8slab.domain.selectors import selects
-from k8slab.policies.engine.compiled import OF_OTHER_PODS
+from k8slab.policies.engine.compiled import INTER_POD_FILTERS
 from k8slab.policies.engine.preemption import (
-    Searches,
+    SearchCache,
+    budget_lists,
+    budget_mask,
     device_search,
     empty_nodes,
-    knows_rules,
-    protected,
-    protects,
-    work_for,
+    kernel_supports,
+    search_scratch,
 )
 from k8slab.policies.feasibility import tracks_devices
-from k8slab.policies.filtering import refused, refused_one
+from k8slab.policies.filtering import filter_node, run_filters
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Evaluation
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import draw01
 
 if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.preemption import DeviceSearch, Known, Nodes, Work
+    from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
 
 _PREEMPTED: Final = LEAVING.index("preempted")
-_DESCRIBES: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
+_NODE_EVENTS: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
 _POD_UPDATED: Final = VERBS.index("POD_UPDATED")
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
 
 
-class Found(NamedTuple):
+class VictimSet(NamedTuple):
     """The result of a search: the node and the pod rows of the victims; -1 and an empty array if there is none."""
 
     node_row: int
     victims: Ints
 
 
-class Chances(NamedTuple):
+class CandidateNodes(NamedTuple):
     """The nodes on which preemption might help a pod with inter-pod constraints.
 
     node_rows : int64[K]  ascending
@@ -61,7 +61,7 @@ class Chances(NamedTuple):
     """
 
     node_rows: Ints
-    lost: Mask
+    blocked: Mask
 
 
 def without_pods(nodes: NodeColumns) -> NodeColumns:
@@ -69,7 +69,7 @@ def without_pods(nodes: NodeColumns) -> NodeColumns:
     return replace(nodes, bound=None, bound_specs=(), nominated=None)
 
 
-class Victims:
+class VictimFinder:
     """Selects victims as a policy's post_filter does, if potential victims affect the preemptor only by resources.
 
     The pod lists follow the state's journal, and the dry run for a node is cached until that node changes.
@@ -77,62 +77,62 @@ class Victims:
     seed : as in `Policy.preempt`
     """
 
-    _work: Work
+    _scratch: SearchScratch
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
         self._policy = policy
         self._state = state
         self._seed = seed
         spreads = [item for item in policy.filters if isinstance(item, PodTopologySpread)]
-        self._able = knows_rules(policy) and not any(one.hard for item in spreads for one in item.defaults or ())
-        self._specs = 0
-        self._apart: list[PodTerm] = []
-        self._read = -1
-        self._at: Codes32 = np.zeros(0, dtype=np.int32)
-        self._meant: list[tuple[str, Selector | None]] | None = None
+        self._supported = kernel_supports(policy) and not any(constraint.hard for item in spreads for constraint in item.defaults or ())
+        self._spec_count = 0
+        self._anti_affinity_terms: list[PodTerm] = []
+        self._synced_version = -1
+        self._linked_to: Codes32 = np.zeros(0, dtype=np.int32)
+        self._budget_selectors: list[tuple[str, Selector | None]] | None = None
 
-    def can(self, pod: PodColumns) -> bool:
+    def supports(self, pod: PodColumns) -> bool:
         """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `candidates`."""
-        self._hear_of_specs()
+        self._sync_specs()
         spec = pod.spec(0)
-        heeds = spec.ports or spec.gates or spec.affinity or spec.anti_affinity or any(one.hard for one in spec.spread)
-        return self._able and not heeds and not (self._apart and self._is_kept_away(pod))
+        constrained = spec.ports or spec.gates or spec.affinity or spec.anti_affinity or any(constraint.hard for constraint in spec.spread)
+        return self._supported and not constrained and not (self._anti_affinity_terms and self._matches_anti_affinity(pod))
 
-    def chances(self, snapshot: Snapshot, judged: Evaluation) -> Chances | None:
+    def candidate_nodes(self, snapshot: SchedulingSnapshot, evaluation: Evaluation) -> CandidateNodes | None:
         """Return the candidate nodes for the first pod of a snapshot, which has inter-pod constraints.
 
         Returns None if the kernel does not apply, for example because a potential victim affects those constraints.
 
         evaluation : the policy's result for the pod, with no feasible node
         """
-        self._hear_of_specs()
-        if not self._able or snapshot.pods.spec(0).gates or self._some_who_may_go_matter(snapshot):
+        self._sync_specs()
+        if not self._supported or snapshot.pods.spec(0).gates or self._victims_affect_filters(snapshot):
             return None
         filters, decision = self._policy.filters, Decision.on(snapshot, 0)
-        heeding = [index for index in judged.active if isinstance(filters[index], OF_OTHER_PODS)]
-        kept_away = np.zeros(len(snapshot.nodes), dtype=np.bool_)
-        for _, refusal in refused(filters, heeding, decision):
-            kept_away |= refusal.nodes
+        inter_pod_filters = [index for index in evaluation.active if isinstance(filters[index], INTER_POD_FILTERS)]
+        blocked = np.zeros(len(snapshot.nodes), dtype=np.bool_)
+        for _, rejection in run_filters(filters, inter_pod_filters, decision):
+            blocked |= rejection.nodes
         for node in snapshot.nominating_nodes(0):
-            kept_away[node] = bool(refused_one(filters, heeding, decision.only(node), node))
-        rows = np.flatnonzero(judged.code == UNSCHEDULABLE)
-        return Chances(rows, kept_away[rows])
+            blocked[node] = bool(filter_node(filters, inter_pod_filters, decision.only(node), node))
+        rows = np.flatnonzero(evaluation.code == UNSCHEDULABLE)
+        return CandidateNodes(rows, blocked[rows])
 
     @staticmethod
-    def _some_who_may_go_matter(snapshot: Snapshot) -> bool:
+    def _victims_affect_filters(snapshot: SchedulingSnapshot) -> bool:
         """Return whether a bound pod of lower priority affects the first pod's inter-pod filters."""
-        there, spec = snapshot.bound, snapshot.pods.spec(0)
-        lower = np.flatnonzero(there.pods.priority < snapshot.pods.priority[0])
-        kins = np.unique(there.kin[lower]) if len(there.kin) else there.kin
-        codes = np.unique(there.pods.specs.codes[lower]) if spec.ports else ()
-        taken = (port for code in codes if code >= 0 for port in there.pods.specs.values[code].ports)
-        return any(counter.told[kins].any() for counter in snapshot.counters) or any(
-            port.conflicts(own) for port in taken for own in spec.ports
+        bound, spec = snapshot.bound, snapshot.pods.spec(0)
+        lower = np.flatnonzero(bound.pods.priority < snapshot.pods.priority[0])
+        selector_classes = np.unique(bound.selector_class[lower]) if len(bound.selector_class) else bound.selector_class
+        codes = np.unique(bound.pods.specs.codes[lower]) if spec.ports else ()
+        taken = (port for code in codes if code >= 0 for port in bound.pods.specs.values[code].ports)
+        return any(counter.trial_gain[selector_classes].any() for counter in snapshot.counters) or any(
+            port.conflicts(own_port) for port in taken for own_port in spec.ports
         )
 
     def find(
-        self, pod: PodColumns, promised: int, budgets: Sequence[DisruptionBudget], chances: Chances | None = None
-    ) -> Found | None:
+        self, pod: PodColumns, nominated_row: int, budgets: Sequence[DisruptionBudget], candidates: CandidateNodes | None = None
+    ) -> VictimSet | None:
         """Select victims for a single pod.
 
         Returns None if the pod may not preempt, is still waiting for earlier victims to terminate, or fits without
@@ -145,16 +145,16 @@ class Victims:
         if not pod.spec(0).may_preempt:
             return None
         self._catch_up()
-        self._heed(budgets)
+        self._sync_budgets(budgets)
         state, priority = self._state, int(pod.priority[0])
-        others = np.flatnonzero(state.pod_nominated >= 0)
-        others = others[(state.pod_priority[others] >= priority) & (others != state.pod_row(pod.names[0]))]
-        there, amounts = state.pod_nominated[others], state.pod_request[others]
-        self._charge(there, amounts)
+        nominated_pods = np.flatnonzero(state.pod_nominated >= 0)
+        nominated_pods = nominated_pods[(state.pod_priority[nominated_pods] >= priority) & (nominated_pods != state.pod_row(pod.names[0]))]
+        nominated_to, amounts = state.pod_nominated[nominated_pods], state.pod_request[nominated_pods]
+        self._charge(nominated_to, amounts)
         if tracks_devices(self._policy):
-            self._work = self._work._replace(gpus=self._device_search(pod, there, amounts))
-        found = self._search(pod, priority, promised, chances)
-        self._charge(there, -amounts)
+            self._scratch = self._scratch._replace(gpus=self._device_search(pod, nominated_to, amounts))
+        found = self._search(pod, priority, nominated_row, candidates)
+        self._charge(nominated_to, -amounts)
         return found
 
     def _device_search(self, pod: PodColumns, nominated_to: Codes32, requests: Ints) -> DeviceSearch:
@@ -164,53 +164,53 @@ class Victims:
         held = np.zeros((self._state.pod_count, free.shape[1]), dtype=np.int64)
         if nodes.bound is not None and (placed := nodes.bound()).devices is not None:
             held[placed.pods.rows, : placed.devices.amounts.shape[1]] = placed.devices.amounts
-        nominated = np.column_stack([nominated_to, asked_units(names, requests)])
-        return device_search(int(asked_units(names, pod.requests)[0]), free, size, held, nominated)
+        nominated = np.column_stack([nominated_to, device_requests(names, requests)])
+        return device_search(int(device_requests(names, pod.requests)[0]), free, size, held, nominated)
 
-    def _search(self, pod: PodColumns, priority: int, promised: int, chances: Chances | None) -> Found | None:
+    def _search(self, pod: PodColumns, priority: int, nominated_row: int, candidates: CandidateNodes | None) -> VictimSet | None:
         from k8slab.kernels.scheduling import preemption
 
-        state, searches, nodes, work = self._state, self._searches, self._nodes, self._work
+        state, searches, nodes, scratch = self._state, self._searches, self._nodes, self._scratch
         request = to_read(pod.requests[0])
-        if chances is None:
+        if candidates is None:
             key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority, int(model_codes(pod)[0])
-            known = searches.known(key, lambda: Snapshot(without_pods(state.node_columns()), pod), 0)
+            cache = searches.entry(key, lambda: SchedulingSnapshot(without_pods(state.node_columns()), pod), 0)
         else:
-            known = self._known_of(chances)
-        potential = known.potential[: known.size]
+            cache = self._cache_for(candidates)
+        potential = cache.potential[: cache.size]
         free = nodes.allocatable[potential] - nodes.requested[potential]
-        roomy = potential[((request <= free) | (request <= 0) | ~searches.checked).all(axis=1)].tolist()
-        gpus = work.gpus
-        if chances is None and any(gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in roomy):
+        fitting = potential[((request <= free) | (request <= 0) | ~searches.checked).all(axis=1)].tolist()
+        gpus = scratch.gpus
+        if candidates is None and any(gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in fitting):
             return None
-        if promised in potential and self._waits_for_others(promised, priority):
+        if nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
             return None
         draw = draw01(self._seed, int(pod.rows[0])) if self._policy.ties == "random" else 0.0
         node, count = preemption.find_victims(
-            request, priority, searches.checked, searches.limit, draw, known, nodes, self._guests, work
+            request, priority, searches.checked, searches.limit, draw, cache, nodes, self._records, scratch
         )
-        return Found(node, np.sort(work.victims[:count]).astype(np.int64))
+        return VictimSet(node, np.sort(scratch.victims[:count]).astype(np.int64))
 
-    def _known_of(self, chances: Chances) -> Known:
+    def _cache_for(self, candidates: CandidateNodes) -> DryRunCache:
         """Return a new dry run cache in which the blocked nodes are already ruled out."""
-        from k8slab.kernels.scheduling.preemption import COSTS, NO_CANDIDATE, Known
+        from k8slab.kernels.scheduling.preemption import COSTS, NO_CANDIDATE, DryRunCache
 
-        rows, lost = chances
-        version = np.where(lost, self._nodes.version[rows], -1).astype(np.int32)
+        rows, blocked = candidates
+        version = np.where(blocked, self._nodes.version[rows], -1).astype(np.int32)
         costs = np.full((len(rows), COSTS), NO_CANDIDATE, dtype=np.int64)
-        return Known(len(rows), rows.astype(np.int32), version, costs)
+        return DryRunCache(len(rows), rows.astype(np.int32), version, costs)
 
-    def _waits_for_others(self, node: int, priority: int) -> bool:
-        state, there = self._state, self._state.pods_on(node)
-        return bool(((state.pod_priority[there] < priority) & (state.pod_leaving[there] == _PREEMPTED)).any())
+    def _has_terminating_victims(self, node: int, priority: int) -> bool:
+        state, bound = self._state, self._state.pods_on(node)
+        return bool(((state.pod_priority[bound] < priority) & (state.pod_leaving[bound] == _PREEMPTED)).any())
 
-    def _is_kept_away(self, pod: PodColumns) -> bool:
+    def _matches_anti_affinity(self, pod: PodColumns) -> bool:
         """Return whether the anti-affinity of any known pod spec, bound or not, selects this pod."""
         labels, namespace = pod.labels_of(0), pod.namespaces[0] or ""
-        of_namespace = self._state.objects.namespaces.get(namespace, {})
+        namespace_labels = self._state.objects.namespaces.get(namespace, {})
         return any(
-            selects(term.selector, labels) and (namespace in term.namespaces or selects(term.among, of_namespace))
-            for term in self._apart
+            selects(term.selector, labels) and (namespace in term.namespaces or selects(term.among, namespace_labels))
+            for term in self._anti_affinity_terms
         )
 
     def _charge(self, node_rows: Codes32, amounts: Ints) -> None:
@@ -220,76 +220,76 @@ class Victims:
 
     # -- Synchronization with the state --------------------------------------------------
 
-    def _hear_of_specs(self) -> None:
+    def _sync_specs(self) -> None:
         """Collect the anti-affinity terms of new pod specs, and check that the kernel still applies."""
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
-        for spec in specs[self._specs :]:
-            self._apart += spec.anti_affinity
+        for spec in specs[self._spec_count :]:
+            self._anti_affinity_terms += spec.anti_affinity
             # The state's requested amounts omit adjustments, so they would be wrong for such a pod's node.
-            self._able &= not any(item.held for item in spec.adjustments)
-        self._specs = len(specs)
+            self._supported &= not any(item.held for item in spec.adjustments)
+        self._spec_count = len(specs)
         if tracks_devices(self._policy) and self._state.node_label(SLICING_LABEL) is not None:
-            self._able = False  # the kernel does not model MIG slices
+            self._supported = False  # the kernel does not model MIG slices
 
     def _catch_up(self) -> None:
         """Apply the changes to the state since the last call."""
-        from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, move
+        from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, relink_pods
 
         state = self._state
-        if self._read == state.version:
+        if self._synced_version == state.version:
             return
-        record = state.record(max(self._read, 0))
-        if self._read < 0 or state.pod_count > len(self._at) or state.node_count > len(self._nodes.version):
-            self._begin()
+        record = state.record(max(self._synced_version, 0))
+        if self._synced_version < 0 or state.pod_count > len(self._linked_to) or state.node_count > len(self._nodes.version):
+            self._reset()
             moved = np.flatnonzero(state.pod_node >= 0)
         else:
             moved = np.unique(record.pod[record.pod >= 0])
-            if np.isin(record.verb, _DESCRIBES).any():
-                self._searches = Searches(self._policy, state.schema, len(self._nodes.version))
+            if np.isin(record.verb, _NODE_EVENTS).any():
+                self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
         if (record.verb == _POD_UPDATED).any():
-            self._meant = None
-        self._read = state.version
-        now = np.empty((len(moved), HELD + len(state.schema)), dtype=np.int64)
-        now[:, NEXT] = -1
-        now[:, PRIORITY], now[:, STARTED] = state.pod_priority[moved], state.pod_started[moved]
-        now[:, HELD:] = state.pod_request[moved]
-        move(moved, now, state.pod_node[moved], self._at, self._nodes, self._guests)
-        for mine, theirs in ((self._nodes.allocatable, state.allocatable), (self._nodes.requested, state.requested)):
-            changed = np.flatnonzero((mine[: state.node_count] != theirs.T).any(axis=1))
-            mine[changed] = theirs[:, changed].T
+            self._budget_selectors = None
+        self._synced_version = state.version
+        new_rows = np.empty((len(moved), HELD + len(state.schema)), dtype=np.int64)
+        new_rows[:, NEXT] = -1
+        new_rows[:, PRIORITY], new_rows[:, STARTED] = state.pod_priority[moved], state.pod_started[moved]
+        new_rows[:, HELD:] = state.pod_request[moved]
+        relink_pods(moved, new_rows, state.pod_node[moved], self._linked_to, self._nodes, self._records)
+        for cached, current in ((self._nodes.allocatable, state.allocatable), (self._nodes.requested, state.requested)):
+            changed = np.flatnonzero((cached[: state.node_count] != current.T).any(axis=1))
+            cached[changed] = current[:, changed].T
             self._nodes.version[changed] += 1
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         """Allocate empty arrays with spare capacity."""
-        from k8slab.kernels.scheduling.preemption import HELD, Guests
+        from k8slab.kernels.scheduling.preemption import HELD, PodRecords
 
         state, resources = self._state, len(self._state.schema)
         pods, nodes = (count + count // 4 + _RESERVE for count in (state.pod_count, state.node_count))
-        nothing = np.zeros((resources, nodes), dtype=np.int64)
-        self._at = np.full(pods, -1, dtype=np.int32)
-        self._nodes: Nodes = empty_nodes(nothing, nothing)
-        self._guests = Guests(np.empty((pods, HELD + resources), dtype=np.int64), *protected([], 0))
-        self._work = work_for(nothing.shape, pods, ())
-        self._searches = Searches(self._policy, state.schema, nodes)
-        self._meant = None
+        zeros = np.zeros((resources, nodes), dtype=np.int64)
+        self._linked_to = np.full(pods, -1, dtype=np.int32)
+        self._nodes: NodeRecords = empty_nodes(zeros, zeros)
+        self._records = PodRecords(np.empty((pods, HELD + resources), dtype=np.int64), *budget_lists([], 0))
+        self._scratch = search_scratch(zeros.shape, pods, ())
+        self._searches = SearchCache(self._policy, state.schema, nodes)
+        self._budget_selectors = None
 
-    def _heed(self, budgets: Sequence[DisruptionBudget]) -> None:
+    def _sync_budgets(self, budgets: Sequence[DisruptionBudget]) -> None:
         """Update the pods that each budget covers, and its allowed disruptions."""
-        state, meant = self._state, [(budget.namespace, budget.selector) for budget in budgets]
+        state, selectors = self._state, [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
-        if meant != self._meant:
-            self._meant = meant
-            self._guests = self._guests._replace(protected=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
-            self._work = self._work._replace(allowed=allowed, left=allowed.copy(), most=np.zeros_like(allowed))
+        if selectors != self._budget_selectors:
+            self._budget_selectors = selectors
+            self._records = self._records._replace(budget_start=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
+            self._scratch = self._scratch._replace(allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed))
             self._nodes.version[:] += 1
-        known, charged = len(self._guests.protected) - 1, self._guests.budgets
-        if budgets and known < state.pod_count:
-            pods = state.pod_columns(np.arange(known, state.pod_count))
-            start, more = protected([protects(budget, pods) for budget in budgets], len(pods))
-            start = np.concatenate([self._guests.protected, len(charged) + start[1:]]).astype(np.int32)
-            self._guests = self._guests._replace(protected=start, budgets=np.concatenate([charged, more]))
-        work = self._work
-        if ((np.minimum(allowed, work.allowed) < work.most) & (allowed != work.allowed)).any():
+        covered, budget_indices = len(self._records.budget_start) - 1, self._records.budgets
+        if budgets and covered < state.pod_count:
+            pods = state.pod_columns(np.arange(covered, state.pod_count))
+            start, new_indices = budget_lists([budget_mask(budget, pods) for budget in budgets], len(pods))
+            start = np.concatenate([self._records.budget_start, len(budget_indices) + start[1:]]).astype(np.int32)
+            self._records = self._records._replace(budget_start=start, budgets=np.concatenate([budget_indices, new_indices]))
+        scratch = self._scratch
+        if ((np.minimum(allowed, scratch.allowed) < scratch.max_needed) & (allowed != scratch.allowed)).any():
             # The change affects the budget violations on some node, so invalidate all dry runs.
             self._nodes.version[:] += 1
-        work.allowed[:] = work.left[:] = allowed
+        scratch.allowed[:] = scratch.remaining[:] = allowed

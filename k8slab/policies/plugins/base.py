@@ -14,7 +14,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 Rows = slice | Ints
 
@@ -41,7 +41,7 @@ class Decision:
         The nodes that passed every filter; all True during filtering. `on` and `of` initialize it.
     """
 
-    snapshot: Snapshot
+    snapshot: SchedulingSnapshot
     pod: int
     nodes: NodeColumns
     rows: Rows = field(default_factory=lambda: slice(None))
@@ -64,10 +64,10 @@ class Decision:
         -------
         Decision
         """
-        return cls.on(Snapshot(nodes, pods), pod)
+        return cls.on(SchedulingSnapshot(nodes, pods), pod)
 
     @classmethod
-    def on(cls, snapshot: Snapshot, pod: int) -> Decision:
+    def on(cls, snapshot: SchedulingSnapshot, pod: int) -> Decision:
         """Create the input for one pod and all nodes of a snapshot.
 
         Parameters
@@ -95,8 +95,8 @@ class Decision:
         -------
         Decision
         """
-        one = slice(node_row, node_row + 1)
-        return replace(self, nodes=self.nodes.only(node_row), rows=one, feasible=self.feasible[one])
+        single = slice(node_row, node_row + 1)
+        return replace(self, nodes=self.nodes.only(node_row), rows=single, feasible=self.feasible[single])
 
     def among(self, feasible: Mask) -> Decision:
         """Return a copy with a new set of feasible nodes.
@@ -145,7 +145,7 @@ class Decision:
     @property
     def kin(self) -> int:
         """The index of the pod's selector equivalence class in the snapshot."""
-        return int(self.snapshot.incoming.kin[self.pod])
+        return int(self.snapshot.incoming.selector_class[self.pod])
 
     @property
     def request(self) -> Ints:
@@ -219,7 +219,7 @@ class Filter(Protocol):
         kube-scheduler's PreFilter, which restricts the nodes by name.
     ``idle(snapshot) -> bool``
         Whether there is nothing to check for any of the snapshot's pods.
-    ``heeds_others(decision) -> bool``
+    ``depends_on_other_pods(decision) -> bool``
         Whether the result for this pod can ever depend on other pods.
     """
 
@@ -238,7 +238,7 @@ class Score(Protocol):
         Whether the plugin skips this pod.
     ``idle(snapshot) -> bool``
         Whether it gives all nodes the same score for each of the snapshot's pods.
-    ``heeds_others(decision) -> bool``
+    ``depends_on_other_pods(decision) -> bool``
         As for `Filter`.
     ``by_itself(decision) -> Floats | None``
         For a plugin that compares nodes: each node's normalized score minus that of a node without the relevant labels,
@@ -270,9 +270,9 @@ class Narrowing:
     reason: str = ""
 
 
-def asks(plugin: object, question: str, decision: Decision) -> Any:
+def call_optional(plugin: object, method_name: str, decision: Decision) -> Any:
     """Call an optional plugin method. Return None if the plugin does not define it."""
-    method = getattr(plugin, question, None)
+    method = getattr(plugin, method_name, None)
     return None if method is None else method(decision)
 
 
@@ -281,8 +281,8 @@ def scaled_to_100(raw: Floats, feasible: Mask, *, lowest_best: bool = False) -> 
 
     The highest feasible score becomes 100, or 0 if `lowest_best` is set.
     """
-    most = float(raw[feasible].max(initial=0.0))
-    if most == 0.0:
+    max_score = float(raw[feasible].max(initial=0.0))
+    if max_score == 0.0:
         return np.full(len(raw), 100.0) if lowest_best else raw
-    scaled = np.trunc(100.0 * raw / most)
+    scaled = np.trunc(100.0 * raw / max_score)
     return 100.0 - scaled if lowest_best else scaled

@@ -18,7 +18,7 @@ from k8slab.domain.devices import GPU_MEMORY, milli_units
 from k8slab.errors import InputError
 from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_integer
 
 CHOICES: Final = ("fullest", "fragmented", "random")
@@ -59,10 +59,10 @@ class GpuDevices(GpuDeviceFit):
     def __post_init__(self) -> None:
         if self.choice not in CHOICES:
             raise InputError(f"GpuDevices: choice={self.choice!r} is not one of {', '.join(map(repr, CHOICES))}")
-        for what in ("largest_cpu_milli", "largest_gpus"):
-            given = getattr(self, what)
-            if given is not None:
-                object.__setattr__(self, what, check_integer(given, f"GpuDevices: {what}", 1))
+        for field_name in ("largest_cpu_milli", "largest_gpus"):
+            value = getattr(self, field_name)
+            if value is not None:
+                object.__setattr__(self, field_name, check_integer(value, f"GpuDevices: {field_name}", 1))
 
     @classmethod
     def for_score(cls, score: object, **arguments: Any) -> GpuDevices:
@@ -86,7 +86,7 @@ class GpuDevices(GpuDeviceFit):
         """Return the settings that are not None, for manifests."""
         return {field.name: value for field in fields(self) if (value := getattr(self, field.name)) is not None}
 
-    def prepare(self, snapshot: Snapshot) -> None:
+    def prepare(self, snapshot: SchedulingSnapshot) -> None:
         """Make a snapshot track its nodes' devices.
 
         Parameters
@@ -103,7 +103,7 @@ class GpuDevices(GpuDeviceFit):
 
         names = snapshot.nodes.schema.names
         if GPU_MEMORY in names:
-            _refuse_memory(snapshot.pods, names.index(GPU_MEMORY))
+            _reject_memory_requests(snapshot.pods, names.index(GPU_MEMORY))
         if milli_units(names).any():
             snapshot.devices = DeviceTable(snapshot, self)
 
@@ -124,12 +124,12 @@ class GpuDevices(GpuDeviceFit):
         return [Refusal(WRONG_MODEL, ~accepted, final=True), Refusal(NO_DEVICES, accepted & ~free)]
 
 
-def _refuse_memory(pods: PodColumns, resource: int) -> None:
+def _reject_memory_requests(pods: PodColumns, resource: int) -> None:
     # The study defines fragmentation in milli-GPU, so it cannot account for a share of GPU memory.
-    asked = pods.requests[:, resource]
-    for pod in np.flatnonzero(asked)[:1].tolist():
+    requested = pods.requests[:, resource]
+    for pod in np.flatnonzero(requested)[:1].tolist():
         raise InputError(
-            f"pod {pods.names[pod]!r} requests {int(asked[pod]):,} of {GPU_MEMORY}, but GpuDevices supports only "
+            f"pod {pods.names[pod]!r} requests {int(requested[pod]):,} of {GPU_MEMORY}, but GpuDevices supports only "
             "milli-GPU. Request gpu_milli or nvidia.com/gpu, or use a policy without GpuDevices, such as kube-default."
         )
 
@@ -148,7 +148,7 @@ class GpuScore:
     kernel = ""
     highest = 100.0
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether the policy lacks GpuDevices, or there are no GPUs."""
         return not hasattr(snapshot.devices, "scores")
 

@@ -10,10 +10,10 @@ import numpy as np
 
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
-from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, asked_units, counts_devices
+from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, device_requests, has_device_resources
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.plugins.base import Decision, Refusal
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 WRONG_MODEL: Final = "node(s) didn't have a GPU of a model that the pod accepts"
 NO_DEVICES: Final = "Insufficient free GPU devices"
@@ -40,22 +40,22 @@ class GpuDeviceFit:
 
     name = "GpuDeviceFit"
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no resource counts GPUs."""
-        return not counts_devices(snapshot.nodes.schema.names)
+        return not has_device_resources(snapshot.nodes.schema.names)
 
-    def label_keys(self, snapshot: Snapshot) -> set[str]:
+    def label_keys(self, snapshot: SchedulingSnapshot) -> set[str]:
         """Return no keys: this filter selects no pods by label."""
         return set()
 
-    def prepare(self, snapshot: Snapshot) -> None:
+    def prepare(self, snapshot: SchedulingSnapshot) -> None:
         """Make the snapshot track its nodes' devices."""
         snapshot.devices = GpuAllocation(snapshot)
 
     def skips(self, decision: Decision) -> bool:
         """Return whether the pod requests no GPU."""
         devices = decision.snapshot.devices
-        return devices is None or not devices.asks(decision.pod)
+        return devices is None or not devices.requests_gpu(decision.pod)
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Return the nodes without free devices for the pod."""
@@ -79,11 +79,11 @@ def model_codes(pods: PodColumns) -> Codes32:
     specs = pods.labels.get(SPEC_LABEL)
     if specs is None:
         return np.broadcast_to(np.int32(-1), len(pods))
-    return np.where(asked_units(pods.schema.names, pods.requests) > 0, specs.codes, np.int32(-1))
+    return np.where(device_requests(pods.schema.names, pods.requests) > 0, specs.codes, np.int32(-1))
 
 
 def _models(pods: PodColumns, pod: int) -> set[str]:
     specs = pods.labels.get(SPEC_LABEL)
-    if specs is None or not asked_units(pods.schema.names, pods.requests[pod : pod + 1])[0]:
+    if specs is None or not device_requests(pods.schema.names, pods.requests[pod : pod + 1])[0]:
         return set()
     return set((specs[pod] or "").split("|")) - {""}

@@ -10,11 +10,11 @@ import numpy as np
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import NodeColumns
 from k8slab.policies.plugins.base import Decision
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 MIB: Final = 2**20
-_LOW: Final = 23 * MIB
-_HIGH: Final = 1000 * MIB
+_MIN_BYTES: Final = 23 * MIB
+_MAX_CONTAINER_BYTES: Final = 1000 * MIB
 
 
 @dataclass(frozen=True)
@@ -30,24 +30,24 @@ class ImageLocality:
     def raw(self, decision: Decision) -> Floats:
         """Return 100 * (t - 23 MiB) / (1000 MiB * containers - 23 MiB), with t the clamped sum of scaled sizes."""
         images = decision.spec.images
-        found = np.zeros(len(decision.nodes), dtype=np.int64)
+        total_bytes = np.zeros(len(decision.nodes), dtype=np.int64)
         for image in images:
-            size, has = _spread(decision.snapshot.nodes, tagged(image))
-            found += size * decision.at(has)
+            size, has_image = _scaled_size(decision.snapshot.nodes, normalize_image(image))
+            total_bytes += size * decision.at(has_image)
         # A spec without images counts as one container whose image is on no node.
-        high = _HIGH * max(len(images), 1)
-        score: Floats = (100 * (np.clip(found, _LOW, high) - _LOW) // (high - _LOW)).astype(np.float64)
+        high = _MAX_CONTAINER_BYTES * max(len(images), 1)
+        score: Floats = (100 * (np.clip(total_bytes, _MIN_BYTES, high) - _MIN_BYTES) // (high - _MIN_BYTES)).astype(np.float64)
         return score
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod names an image, or no node has one."""
-        wanted = any(spec.images for spec in snapshot.pods.specs.values)
-        return not wanted or not any(snapshot.nodes.images.values)
+        has_images = any(spec.images for spec in snapshot.pods.specs.values)
+        return not has_images or not any(snapshot.nodes.images.values)
 
     def by_itself(self, decision: Decision) -> Floats | None:
         """Return zeros if no node has one of the pod's images; else None, as the score depends on all nodes."""
-        wanted = {tagged(image) for image in decision.spec.images}
-        found = any(not wanted.isdisjoint(item.names) for held in decision.nodes.images.values for item in held)
+        pod_images = {normalize_image(image) for image in decision.spec.images}
+        found = any(not pod_images.isdisjoint(item.names) for node_images in decision.nodes.images.values for item in node_images)
         return None if found else np.zeros(len(decision.nodes))
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
@@ -59,7 +59,7 @@ class ImageLocality:
         return {}
 
 
-def tagged(image: str) -> str:
+def normalize_image(image: str) -> str:
     """Append ":latest" unless the image has a tag or digest, that is, a colon after the last slash.
 
     >>> tagged("reg:5000/app"), tagged("app:v1")
@@ -68,15 +68,15 @@ def tagged(image: str) -> str:
     return image if image.rfind(":") > image.rfind("/") else f"{image}:latest"
 
 
-def _spread(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, np.dtype[np.bool_]]]:
+def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, np.dtype[np.bool_]]]:
     """Return an image's size, scaled by the fraction of nodes that have it, and those nodes, bool[N].
 
     The size is the one that the first such node reports.
     """
-    sizes = [next((item.size_bytes for item in held if image in item.names), -1) for held in nodes.images.values]
+    sizes = [next((item.size_bytes for item in node_images if image in item.names), -1) for node_images in nodes.images.values]
     size_at = np.array([*sizes, -1], dtype=np.int64)[nodes.images.codes]
-    has = (size_at >= 0) & nodes.alive
-    having, total = int(has.sum()), int(nodes.alive.sum())
-    if not having:
-        return 0, has
-    return int(float(size_at[np.argmax(has)]) * (float(having) / float(total))), has
+    has_image = (size_at >= 0) & nodes.alive
+    node_count, total = int(has_image.sum()), int(nodes.alive.sum())
+    if not node_count:
+        return 0, has_image
+    return int(float(size_at[np.argmax(has_image)]) * (float(node_count) / float(total))), has_image

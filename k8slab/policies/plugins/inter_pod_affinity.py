@@ -13,25 +13,25 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import PodSpec, PodTerm, Selector
 from k8slab.domain.selectors import selects
 from k8slab.policies.plugins.base import Decision, Refusal
-from k8slab.policies.snapshot import Counter, Snapshot
+from k8slab.policies.snapshot import DomainCounter, SchedulingSnapshot
 
 Weighted = tuple[int, PodTerm]
 
 
 @dataclass(frozen=True, eq=False)
-class Neighbour:
+class TermCount:
     """The pod count of an affinity term in each domain of its topology key.
 
     domain : int32[N]  each node's domain; -1 if the node lacks the key
     weight : the score contribution of each pod
     """
 
-    counter: Counter
+    counter: DomainCounter
     domain: npt.NDArray[np.int32]
     weight: int = 0
 
     @property
-    def here(self) -> Ints:
+    def per_node(self) -> Ints:
         """int64[N]: the count in each node's domain."""
         return np.append(self.counter.amounts, 0)[self.domain]
 
@@ -42,7 +42,7 @@ class Neighbour:
 
 
 @dataclass(frozen=True, eq=False)
-class Neighbours:
+class AffinityState:
     """The counts that the pods of one selector class depend on.
 
     existing      : pods whose required anti-affinity terms match this class
@@ -52,14 +52,14 @@ class Neighbours:
     scored        : the weighted counts that the score sums
     """
 
-    existing: tuple[Neighbour, ...] = ()
-    wanted: tuple[Neighbour, ...] = ()
-    alone: bool = False
-    unwanted: tuple[Neighbour, ...] = ()
-    liked: tuple[Neighbour, ...] = ()
+    existing: tuple[TermCount, ...] = ()
+    affinity: tuple[TermCount, ...] = ()
+    matches_self: bool = False
+    anti_affinity: tuple[TermCount, ...] = ()
+    scored: tuple[TermCount, ...] = ()
 
 
-_NOBODY: Final = Neighbours()
+_NO_TERMS: Final = AffinityState()
 
 
 @dataclass(frozen=True)
@@ -82,77 +82,77 @@ class InterPodAffinity:
 
     # -- counters ----------------------------------------------------------------
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod has affinity or anti-affinity terms."""
         return not any(spec.pod_terms for spec in snapshot.specs)
 
-    def label_keys(self, snapshot: Snapshot) -> set[str]:
+    def label_keys(self, snapshot: SchedulingSnapshot) -> set[str]:
         """Return the label keys that the terms' selectors use."""
         return {rule.key for spec in snapshot.specs for term in spec.pod_terms for rule in term.selector or ()}
 
-    def prepare(self, snapshot: Snapshot) -> dict[int, Neighbours]:
+    def prepare(self, snapshot: SchedulingSnapshot) -> dict[int, AffinityState]:
         """Register the counters, and return the state of each selector class with pods to schedule."""
-        return _Compiler(snapshot, self.hard_weight, self.ignore_preferred_of_existing).neighbours()
+        return _StateBuilder(snapshot, self.hard_weight, self.ignore_preferred_of_existing).build()
 
-    def _of(self, decision: Decision) -> Neighbours:
-        prepared: dict[int, Neighbours] | None = decision.snapshot.prepared(self)
-        return prepared[decision.kin] if prepared else _NOBODY
+    def _state_for(self, decision: Decision) -> AffinityState:
+        prepared: dict[int, AffinityState] | None = decision.snapshot.prepared(self)
+        return prepared[decision.kin] if prepared else _NO_TERMS
 
     def heeds_others(self, decision: Decision) -> bool:
         """Return whether the pod has terms, or matches a term of another pod, bound or not."""
-        kin = self._of(decision)
-        return bool(kin.existing or kin.wanted or kin.unwanted or kin.liked)
+        state = self._state_for(decision)
+        return bool(state.existing or state.affinity or state.anti_affinity or state.scored)
 
     # -- filter -----------------------------------------------------------------
 
     def skips(self, decision: Decision) -> bool:
         """Return whether the pod has no required terms and matches no placed pod's anti-affinity."""
-        kin = self._of(decision)
-        return not (kin.wanted or kin.unwanted or any(item.anywhere for item in kin.existing))
+        state = self._state_for(decision)
+        return not (state.affinity or state.anti_affinity or any(item.anywhere for item in state.existing))
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Reject nodes by the pod's affinity, then its anti-affinity, then existing pods' anti-affinity."""
-        kin = self._of(decision)
-        unmet = ~self._satisfied(decision, kin)
-        none = np.zeros(len(decision.nodes), dtype=np.bool_)
-        near = np.logical_or.reduce([decision.at(item.here) > 0 for item in kin.unwanted] or [none]) & ~unmet
-        away = np.logical_or.reduce([decision.at(item.here) > 0 for item in kin.existing] or [none])
+        state = self._state_for(decision)
+        unmet = ~self._satisfied(decision, state)
+        no_nodes = np.zeros(len(decision.nodes), dtype=np.bool_)
+        conflicts = np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.anti_affinity] or [no_nodes]) & ~unmet
+        repelled = np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.existing] or [no_nodes])
         return [
             Refusal("node(s) didn't match pod affinity rules", unmet, final=True),
-            Refusal("node(s) didn't match pod anti-affinity rules", near),
-            Refusal("node(s) didn't satisfy existing pods anti-affinity rules", away & ~unmet & ~near),
+            Refusal("node(s) didn't match pod anti-affinity rules", conflicts),
+            Refusal("node(s) didn't satisfy existing pods anti-affinity rules", repelled & ~unmet & ~conflicts),
         ]
 
     @staticmethod
-    def _satisfied(decision: Decision, kin: Neighbours) -> Mask:
-        has_keys, near = (np.ones(len(decision.nodes), dtype=np.bool_) for _ in range(2))
-        for item in kin.wanted:
+    def _satisfied(decision: Decision, state: AffinityState) -> Mask:
+        has_keys, has_match = (np.ones(len(decision.nodes), dtype=np.bool_) for _ in range(2))
+        for item in state.affinity:
             has_keys &= decision.at(item.domain) >= 0
-            near &= decision.at(item.here) > 0
+            has_match &= decision.at(item.per_node) > 0
         # The first pod of a group with affinity to itself may go to any node that has the topology keys.
-        first = kin.alone and not any(item.anywhere for item in kin.wanted)
-        return has_keys if first else has_keys & near
+        first = state.matches_self and not any(item.anywhere for item in state.affinity)
+        return has_keys if first else has_keys & has_match
 
     # -- score ------------------------------------------------------------------
 
     def passes_over(self, decision: Decision) -> bool:
         """Return whether no placed pod contributes to this pod's score."""
-        return not any(item.anywhere for item in self._of(decision).liked)
+        return not any(item.anywhere for item in self._state_for(decision).scored)
 
     def raw(self, decision: Decision) -> Floats:
         """Return the sum of the weights of matching terms, in both directions, over each node's domains."""
         total = np.zeros(len(decision.nodes), dtype=np.int64)
-        for item in self._of(decision).liked:
-            total += item.weight * decision.at(item.here)
+        for item in self._state_for(decision).scored:
+            total += item.weight * decision.at(item.per_node)
         return total.astype(np.float64)
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
         """Scale the feasible scores to 0..100. All are 0 if they are equal."""
-        some = raw[decision.feasible]
-        if not len(some) or some.min() == some.max():
+        feasible_scores = raw[decision.feasible]
+        if not len(feasible_scores) or feasible_scores.min() == feasible_scores.max():
             return np.zeros(len(raw))
-        least = some.min()
-        return np.asarray(np.trunc(100.0 * ((raw - least) / (some.max() - least))))
+        lowest = feasible_scores.min()
+        return np.asarray(np.trunc(100.0 * ((raw - lowest) / (feasible_scores.max() - lowest))))
 
     def arguments(self) -> dict[str, Any]:
         """Return the settings that differ from the defaults, for manifests."""
@@ -161,82 +161,82 @@ class InterPodAffinity:
         return changed | ignoring
 
 
-class _Compiler:
+class _StateBuilder:
     """Registers the counters of all terms, and assigns them to selector classes."""
 
-    def __init__(self, snapshot: Snapshot, hard_weight: int, ignoring: bool) -> None:
+    def __init__(self, snapshot: SchedulingSnapshot, hard_weight: int, ignore_preferred: bool) -> None:
         self._snapshot = snapshot
-        self._kin = snapshot.kin
+        self._classes = snapshot.selector_classes
         self._hard_weight = hard_weight
-        self._ignoring = ignoring
-        self._known = snapshot.nodes.objects.namespaces
+        self._ignore_preferred = ignore_preferred
+        self._namespace_labels = snapshot.nodes.objects.namespaces
         self._matches: dict[PodTerm, Mask] = {}
 
-    def neighbours(self) -> dict[int, Neighbours]:
+    def build(self) -> dict[int, AffinityState]:
         """Return the state of each selector class with pods to schedule."""
         hard = self._hard_weight
-        existing = self._owned("anti", lambda spec: [(1, term) for term in spec.anti_affinity])
-        liking = self._owned("near", lambda spec: spec.near_preferred)
-        liking += self._owned("far", lambda spec: [(-weight, term) for weight, term in spec.far_preferred])
+        existing = self._existing_terms("anti", lambda spec: [(1, term) for term in spec.anti_affinity])
+        scoring = self._existing_terms("near", lambda spec: spec.near_preferred)
+        scoring += self._existing_terms("far", lambda spec: [(-weight, term) for weight, term in spec.far_preferred])
         if hard > 0:
-            liking += self._owned("hard", lambda spec: [(hard, term) for term in spec.affinity])
-        away, towards = self._meant(existing), self._meant(liking)
+            scoring += self._existing_terms("hard", lambda spec: [(hard, term) for term in spec.affinity])
+        repelling, scoring_matches = self._matching_classes(existing), self._matching_classes(scoring)
         return {
-            kin: self._of(
-                kin,
-                tuple(existing[i][1] for i in np.flatnonzero(away[:, kin])),
-                tuple(liking[i][1] for i in np.flatnonzero(towards[:, kin])),
+            class_id: self._build_class(
+                class_id,
+                tuple(existing[i][1] for i in np.flatnonzero(repelling[:, class_id])),
+                tuple(scoring[i][1] for i in np.flatnonzero(scoring_matches[:, class_id])),
             )
-            for kin in self._snapshot.incoming_kin
+            for class_id in self._snapshot.incoming_classes
         }
 
-    def _of(self, kin: int, existing: tuple[Neighbour, ...], liking: tuple[Neighbour, ...]) -> Neighbours:
-        spec = self._kin.spec(kin)
+    def _build_class(self, class_id: int, existing: tuple[TermCount, ...], scoring: tuple[TermCount, ...]) -> AffinityState:
+        spec = self._classes.spec(class_id)
         preferred = (*spec.near_preferred, *((-weight, term) for weight, term in spec.far_preferred))
-        every = np.logical_and.reduce([self._matched(term) for term in spec.affinity])
+        matches_all = np.logical_and.reduce([self._matched(term) for term in spec.affinity])
         keys = dict.fromkeys(term.topology_key for term in spec.affinity)
-        return Neighbours(
+        return AffinityState(
             existing=existing,
-            wanted=tuple(self._counting(("all", spec.affinity, key), key, every) for key in keys),
-            alone=bool(spec.affinity) and bool(every[kin]),
-            unwanted=tuple(self._near(term, 0) for term in spec.anti_affinity),
+            affinity=tuple(self._term_count(("all", spec.affinity, key), key, matches_all) for key in keys),
+            matches_self=bool(spec.affinity) and bool(matches_all[class_id]),
+            anti_affinity=tuple(self._incoming_term(term, 0) for term in spec.anti_affinity),
             # With ignorePreferredTermsOfExistingPods, a pod without preferred terms is not scored at all.
-            liked=(*(self._near(term, weight) for weight, term in preferred), *liking)
-            if preferred or not self._ignoring
+            scored=(*(self._incoming_term(term, weight) for weight, term in preferred), *scoring)
+            if preferred or not self._ignore_preferred
             else (),
         )
 
     # -- terms of existing pods, matched against the incoming pod ----------------------
 
-    def _owned(
+    def _existing_terms(
         self, kind: str, terms_of: Callable[[PodSpec], Sequence[Weighted]]
-    ) -> list[tuple[PodTerm, Neighbour]]:
+    ) -> list[tuple[PodTerm, TermCount]]:
         """Return each distinct term with a count of the pods that have it, once per occurrence."""
-        specs = self._kin.specs
-        times: dict[Weighted, Ints] = {}
+        specs = self._classes.specs
+        occurrences: dict[Weighted, Ints] = {}
         for code, spec in enumerate(specs.values):
             for weighted in terms_of(spec):
-                times.setdefault(weighted, np.zeros(len(specs.values) + 1, dtype=np.int64))[code] += 1
+                occurrences.setdefault(weighted, np.zeros(len(specs.values) + 1, dtype=np.int64))[code] += 1
         return [
-            (term, self._counting((kind, weight, term), term.topology_key, owners[specs.codes], weight))
-            for (weight, term), owners in times.items()
+            (term, self._term_count((kind, weight, term), term.topology_key, owners[specs.codes], weight))
+            for (weight, term), owners in occurrences.items()
         ]
 
-    def _meant(self, owned: list[tuple[PodTerm, Neighbour]]) -> Mask:
+    def _matching_classes(self, terms: list[tuple[PodTerm, TermCount]]) -> Mask:
         """Return which classes each existing term matches, bool[T, G]. An unknown namespace has no labels."""
-        meant = np.zeros((len(owned), len(self._kin)), dtype=np.bool_)
-        for row, (term, _) in enumerate(owned):
+        matches = np.zeros((len(terms), len(self._classes)), dtype=np.bool_)
+        for row, (term, _) in enumerate(terms):
 
             def reaches(namespace: str, term: PodTerm = term) -> bool:
-                return namespace in term.namespaces or selects(term.among, self._known.get(namespace, {}))
+                return namespace in term.namespaces or selects(term.among, self._namespace_labels.get(namespace, {}))
 
-            meant[row] = self._kin.in_namespaces(reaches) & self._kin.selected(term.selector)
-        return meant
+            matches[row] = self._classes.in_namespaces(reaches) & self._classes.selected(term.selector)
+        return matches
 
     # -- terms of the incoming pod ------------------------------------------------
 
-    def _near(self, term: PodTerm, weight: int) -> Neighbour:
-        return self._counting(("term", term), term.topology_key, self._matched(term), weight)
+    def _incoming_term(self, term: PodTerm, weight: int) -> TermCount:
+        return self._term_count(("term", term), term.topology_key, self._matched(term), weight)
 
     def _matched(self, term: PodTerm) -> Mask:
         """Return which classes, bool[G], a term of the incoming pod matches."""
@@ -246,14 +246,14 @@ class _Compiler:
         # A quirk of v1.34: the namespace selector, already resolved to names above, is evaluated again against an empty
         # label set. A selector with only negative requirements therefore matches every namespace.
         everywhere = selects(term.among, {})
-        there = self._kin.in_namespaces(lambda name: everywhere or name in names)
-        self._matches[term] = there & self._kin.selected(term.selector)
+        in_scope = self._classes.in_namespaces(lambda name: everywhere or name in names)
+        self._matches[term] = in_scope & self._classes.selected(term.selector)
         return self._matches[term]
 
-    def _selected_namespaces(self, among: Selector | None) -> list[str]:
-        return [name for name, labels in self._known.items() if among and selects(among, labels)]
+    def _selected_namespaces(self, namespace_selector: Selector | None) -> list[str]:
+        return [name for name, labels in self._namespace_labels.items() if namespace_selector and selects(namespace_selector, labels)]
 
-    def _counting(self, identity: tuple[Any, ...], key: str, gain: npt.NDArray[Any], weight: int = 0) -> Neighbour:
+    def _term_count(self, identity: tuple[Any, ...], key: str, gain: npt.NDArray[Any], weight: int = 0) -> TermCount:
         column = self._snapshot.domains(key)
         counter = self._snapshot.counter(("pods", *identity), (column.codes, len(column.values)), gain)
-        return Neighbour(counter, column.codes, weight)
+        return TermCount(counter, column.codes, weight)

@@ -13,10 +13,10 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, PodSpec
 from k8slab.domain.selectors import node_term_mask, node_terms_mask
 from k8slab.policies.plugins.base import Decision, Narrowing, Refusal, scaled_to_100
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 
-def wanted_nodes(spec: PodSpec, nodes: NodeColumns) -> Mask:
+def matching_nodes(spec: PodSpec, nodes: NodeColumns) -> Mask:
     """Return the nodes, bool[N], that match both nodeSelector and required node affinity."""
     mask = node_terms_mask(spec.node_required, nodes.labels, nodes.names)
     for key, value in spec.node_selector:
@@ -51,31 +51,31 @@ class NodeAffinity:
     def narrow(self, decision: Decision) -> Narrowing | None:
         """Return the named nodes if every required term selects nodes by metadata.name; otherwise None."""
         terms = decision.spec.node_required or ()
-        left: set[str] = set()
+        remaining: set[str] = set()
         for term in terms:
             named = [set(r.values) for r in term.fields if (r.key, r.operator) == ("metadata.name", "In")]
             if not named:
                 return None
-            left |= set.intersection(*named)
+            remaining |= set.intersection(*named)
         if not terms:
             return None
-        return Narrowing(tuple(sorted(left)), "" if left else "pod affinity terms conflict")
+        return Narrowing(tuple(sorted(remaining)), "" if remaining else "pod affinity terms conflict")
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Reject the nodes that fail the profile's terms, then those that fail the pod's."""
         nodes = decision.nodes
         enforced = node_terms_mask(self.added_required, nodes.labels, nodes.names)
-        unwanted = enforced & ~wanted_nodes(decision.spec, nodes)
+        mismatched = enforced & ~matching_nodes(decision.spec, nodes)
         return [
             Refusal("node(s) didn't match scheduler-enforced node affinity", ~enforced, final=True),
-            Refusal("node(s) didn't match Pod's node affinity/selector", unwanted, final=True),
+            Refusal("node(s) didn't match Pod's node affinity/selector", mismatched, final=True),
         ]
 
     def passes_over(self, decision: Decision) -> bool:
         """Return whether neither the pod nor the profile has preferred terms."""
         return not (decision.spec.node_preferred or self.added_preferred)
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no preferred terms apply to any pending pod. Required terms are a static filter."""
         return not (self.added_preferred or any(spec.node_preferred for spec in snapshot.pods.specs.values))
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from k8slab.policies.plugins.base import Decision, Refusal
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,7 @@ class NodePorts:
 
     name: str = "NodePorts"
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod to schedule requests a host port."""
         return not any(spec.ports for spec in snapshot.pods.specs.values)
 

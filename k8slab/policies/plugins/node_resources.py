@@ -31,8 +31,8 @@ from k8slab.policies.plugins.base import Decision, Refusal
 from k8slab.validation import is_integer
 
 # A score multiplies two weighted fractions of 10,000. Up to this weight, their sums are exact in float64.
-MOST_WEIGHT: Final = 10_000
-_TOLD_FIRST: Final = (PODS, CPU, MEMORY, EPHEMERAL_STORAGE)
+MAX_WEIGHT: Final = 10_000
+_REPORTED_FIRST: Final = (PODS, CPU, MEMORY, EPHEMERAL_STORAGE)
 
 
 @dataclass(frozen=True)
@@ -60,21 +60,21 @@ class ResourceScore(ABC):
 
     def __post_init__(self) -> None:
         for resource, weight in (self.resources or {}).items():
-            whole = is_integer(weight)
-            if not whole or not 0 <= weight <= MOST_WEIGHT:
+            integral = is_integer(weight)
+            if not integral or not 0 <= weight <= MAX_WEIGHT:
                 raise InputError(
-                    f"{self.name}: weight of {resource!r} is {weight!r}; expected an integer from 0 to {MOST_WEIGHT:,}"
+                    f"{self.name}: weight of {resource!r} is {weight!r}; expected an integer from 0 to {MAX_WEIGHT:,}"
                 )
 
     def weighted(self, schema: ResourceSchema) -> list[tuple[int, int]]:
         """Return (row, weight) for each scored resource. The order is kept, since float sums depend on it."""
         if self.resources is None:
-            return [(row, 1) for row, name in enumerate(schema.names) if self._counts(name)]
+            return [(row, 1) for row, name in enumerate(schema.names) if self._scored_by_default(name)]
         for resource in self.resources:
             if resource not in schema.names and not is_known(resource):
                 raise UnknownName(f"resource of {self.name}", resource, schema.names)
-        wanted = [(name, int(weight)) for name, weight in self.resources.items() if weight and self._exists(name)]
-        return [(schema.index(name), weight) for name, weight in wanted if name in schema.names]
+        selected = [(name, int(weight)) for name, weight in self.resources.items() if weight and self._is_scorable(name)]
+        return [(schema.index(name), weight) for name, weight in selected if name in schema.names]
 
     def weights(self, schema: ResourceSchema) -> Ints:
         """Return the weight of each resource of a schema, int64[R]."""
@@ -83,10 +83,10 @@ class ResourceScore(ABC):
             weights[row] = weight
         return weights
 
-    def _counts(self, resource: str) -> bool:
+    def _scored_by_default(self, resource: str) -> bool:
         return resource in (CPU, MEMORY)
 
-    def _exists(self, resource: str) -> bool:
+    def _is_scorable(self, resource: str) -> bool:
         # kube-scheduler's scores look up "pods" among a node's scalar resources, and never find it.
         return resource != PODS
 
@@ -117,21 +117,21 @@ class _Strategy(ResourceScore):
             if is_scalar(decision.schema.names[row]) and not decision.scored[row]:
                 continue
             allocatable, used = decision.nodes.allocatable[row], decision.scored_used[row]
-            part = np.where(allocatable > 0, self._part(used, np.maximum(allocatable, 1)), 0)
-            counts = np.where((allocatable > 0) & self._counted(part), weight, 0)
-            total += counts * part
-            weights += counts
+            resource_score = np.where(allocatable > 0, self._resource_score(used, np.maximum(allocatable, 1)), 0)
+            node_weights = np.where((allocatable > 0) & self._in_mean(resource_score), weight, 0)
+            total += node_weights * resource_score
+            weights += node_weights
         return self._mean(total, weights)
 
     @abstractmethod
-    def _part(self, used: Ints, allocatable: Ints) -> Ints:
+    def _resource_score(self, used: Ints, allocatable: Ints) -> Ints:
         """Return the score of one resource, int64[N]."""
 
-    def _counted(self, part: Ints) -> Mask | bool:
+    def _in_mean(self, resource_score: Ints) -> Mask | bool:
         return True
 
     def _mean(self, total: Ints, weights: Ints) -> Floats:
-        return quotient(total, np.maximum(weights, 1)).astype(np.float64)
+        return truncated_divide(total, np.maximum(weights, 1)).astype(np.float64)
 
 
 @dataclass(frozen=True)
@@ -146,9 +146,9 @@ class LeastAllocated(_Strategy):
 
     name = "LeastAllocated"
 
-    def _part(self, used: Ints, allocatable: Ints) -> Ints:
+    def _resource_score(self, used: Ints, allocatable: Ints) -> Ints:
         """Return the percentage that would remain free."""
-        return np.where(used > allocatable, 0, quotient((allocatable - used) * 100, allocatable))
+        return np.where(used > allocatable, 0, truncated_divide((allocatable - used) * 100, allocatable))
 
 
 @dataclass(frozen=True)
@@ -163,9 +163,9 @@ class MostAllocated(_Strategy):
 
     name = "MostAllocated"
 
-    def _part(self, used: Ints, allocatable: Ints) -> Ints:
+    def _resource_score(self, used: Ints, allocatable: Ints) -> Ints:
         """Return the percentage that would be in use."""
-        return quotient(np.minimum(used, allocatable) * 100, allocatable)
+        return truncated_divide(np.minimum(used, allocatable) * 100, allocatable)
 
 
 @dataclass(frozen=True)
@@ -196,28 +196,28 @@ class RequestedToCapacityRatio(_Strategy):
             points = tuple((operator.index(x), operator.index(y)) for x, y in self.shape)
         except (TypeError, ValueError):
             points = ()
-        rising = all(before[0] < after[0] for before, after in pairwise(points))
-        inside = all(0 <= x <= 100 and 0 <= y <= 10 for x, y in points)
-        if not points or not rising or not inside:
+        increasing = all(before[0] < after[0] for before, after in pairwise(points))
+        in_range = all(0 <= x <= 100 and 0 <= y <= 10 for x, y in points)
+        if not points or not increasing or not in_range:
             raise InputError(
                 f"{self.name}: shape {self.shape!r} must be integer points "
                 "(utilization 0..100, score 0..10) with increasing utilization"
             )
         object.__setattr__(self, "shape", points)
 
-    def _part(self, used: Ints, allocatable: Ints) -> Ints:
+    def _resource_score(self, used: Ints, allocatable: Ints) -> Ints:
         """Evaluate the piecewise linear function."""
-        percent = np.where(used > allocatable, 100, quotient(used * 100, allocatable))
+        percent = np.where(used > allocatable, 100, truncated_divide(used * 100, allocatable))
         x, y = self.shape[0]
         line = np.full(percent.shape, 10 * y, dtype=np.int64)
         for next_x, next_y in self.shape[1:]:
-            step = quotient(10 * (next_y - y) * (percent - x), np.asarray(next_x - x))
+            step = truncated_divide(10 * (next_y - y) * (percent - x), np.asarray(next_x - x))
             line = np.where(percent > x, np.where(percent <= next_x, 10 * y + step, 10 * next_y), line)
             x, y = next_x, next_y
         return line
 
-    def _counted(self, part: Ints) -> Mask | bool:
-        return part > 0
+    def _in_mean(self, resource_score: Ints) -> Mask | bool:
+        return resource_score > 0
 
     def _mean(self, total: Ints, weights: Ints) -> Floats:
         mean = total.astype(np.float64) / np.maximum(weights, 1).astype(np.float64)
@@ -228,10 +228,10 @@ class RequestedToCapacityRatio(_Strategy):
         return super().arguments() | {"shape": [list(point) for point in self.shape]}
 
 
-def quotient(a: Ints, b: Ints) -> Ints:
+def truncated_divide(a: Ints, b: Ints) -> Ints:
     """Divide by a positive `b`, rounding toward zero as Go does. NumPy's // rounds down."""
-    down: Ints = a // b
-    return np.asarray(down + ((a < 0) & (down * b != a)))
+    floored: Ints = a // b
+    return np.asarray(floored + ((a < 0) & (floored * b != a)))
 
 
 @dataclass(frozen=True)
@@ -263,22 +263,22 @@ class NodeResourcesFit:
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Return one rejection per insufficient resource. A node may appear in several."""
-        nodes, refusals = decision.nodes, []
+        nodes, rejections = decision.nodes, []
         for row in self._order(decision.schema):
-            name, asked = decision.schema.names[row], decision.request[row]
-            if asked > 0 and not self.ignores(name):
-                short = asked > nodes.allocatable[row] - nodes.requested[row]
-                if short.any():
+            name, request = decision.schema.names[row], decision.request[row]
+            if request > 0 and not self.ignores(name):
+                insufficient = request > nodes.allocatable[row] - nodes.requested[row]
+                if insufficient.any():
                     reason = "Too many pods" if name == PODS else f"Insufficient {name}"
-                    hopeless = False if name == PODS else asked > nodes.allocatable[row]
-                    refusals.append(Refusal(reason, short, final=hopeless))
-        return refusals
+                    unresolvable = False if name == PODS else request > nodes.allocatable[row]
+                    rejections.append(Refusal(reason, insufficient, final=unresolvable))
+        return rejections
 
     @staticmethod
     def _order(schema: ResourceSchema) -> list[int]:
         """Return rows in kube-scheduler's reporting order: pods, cpu, memory, ephemeral-storage, then by name."""
-        first = [schema.index(name) for name in _TOLD_FIRST if name in schema.names]
-        return first + [schema.index(name) for name in sorted(set(schema.names) - set(_TOLD_FIRST))]
+        first = [schema.index(name) for name in _REPORTED_FIRST if name in schema.names]
+        return first + [schema.index(name) for name in sorted(set(schema.names) - set(_REPORTED_FIRST))]
 
     def ignores(self, name: str) -> bool:
         """Return whether the filter ignores a resource."""
@@ -323,16 +323,16 @@ class BalancedAllocation(ResourceScore):
         rows = [row for row, _ in self.weighted(decision.schema)]
         rows = [row for row in rows if decision.held[row] or not is_scalar(decision.schema.names[row])]
         allocatable = decision.nodes.allocatable[rows]
-        has = allocatable > 0
+        has_resource = allocatable > 0
         fractions = np.minimum(1.0, decision.held_used[rows] / np.maximum(allocatable, 1))
-        count = has.sum(axis=0)
-        total, spread, apart = (np.zeros(count.shape) for _ in range(3))
-        for row, owns in zip(fractions, has, strict=True):  # row by row, since float sums depend on the order
-            total += np.where(owns, row, 0.0)
-            apart = np.where(owns, row - apart, apart)
+        count = has_resource.sum(axis=0)
+        total, squares, difference = (np.zeros(count.shape) for _ in range(3))
+        for row, present in zip(fractions, has_resource, strict=True):  # row by row, since float sums depend on the order
+            total += np.where(present, row, 0.0)
+            difference = np.where(present, row - difference, difference)
         mean = total / np.maximum(count, 1)
-        for row, owns in zip(fractions, has, strict=True):
-            spread += np.where(owns, (row - mean) * (row - mean), 0.0)
-        deviation = np.sqrt(spread / np.maximum(count, 1))
-        deviation = np.where(count == 2, np.abs(apart / 2.0), np.where(count < 2, 0.0, deviation))
+        for row, present in zip(fractions, has_resource, strict=True):
+            squares += np.where(present, (row - mean) * (row - mean), 0.0)
+        deviation = np.sqrt(squares / np.maximum(count, 1))
+        deviation = np.where(count == 2, np.abs(difference / 2.0), np.where(count < 2, 0.0, deviation))
         return np.asarray(np.trunc((1.0 - deviation) * 100.0), dtype=np.float64)

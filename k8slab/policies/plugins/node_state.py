@@ -16,7 +16,7 @@ from k8slab.policies.plugins.base import Decision, Refusal
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 # kube-scheduler does not check node health. The control plane taints unhealthy nodes instead.
-TAINT_OF: Final = {
+TAINT_BY_STATE: Final = {
     NODE_STATES.index(NodeState.CORDONED): _CORDONED,
     NODE_STATES.index(NodeState.NOT_READY): Taint("node.kubernetes.io/not-ready"),
     NODE_STATES.index(NodeState.UNKNOWN): Taint("node.kubernetes.io/unreachable"),
@@ -37,22 +37,22 @@ class NodeUnschedulable:
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Reject the nodes that are cordoned or not ready."""
-        refusals = []
-        for state, taint in TAINT_OF.items():
+        rejections = []
+        for state, taint in TAINT_BY_STATE.items():
             nodes = decision.nodes.state == state
             if not nodes.any():
                 continue
             if taint is not _CORDONED:
                 nodes &= ~_has_taint(decision.nodes.taints, taint.key)
             if nodes.any() and not any(item.tolerates(taint) for item in decision.tolerations):
-                told = "were unschedulable" if taint is _CORDONED else f"had untolerated taint {taint}"
-                refusals.append(Refusal(f"node(s) {told}", nodes, final=True))
-        return refusals
+                reason = "were unschedulable" if taint is _CORDONED else f"had untolerated taint {taint}"
+                rejections.append(Refusal(f"node(s) {reason}", nodes, final=True))
+        return rejections
 
 
 def _has_taint(taints: Codes[Taints], key: str) -> Mask:
     """Return the nodes, bool[N], that have a taint with this key. TaintToleration handles those."""
-    return np.array([*(any(taint.key == key for taint in some) for some in taints.values), False])[taints.codes]
+    return np.array([*(any(taint.key == key for taint in node_taints) for node_taints in taints.values), False])[taints.codes]
 
 
 @dataclass(frozen=True)
@@ -69,10 +69,10 @@ class NodeName:
 
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Reject all nodes with another name."""
-        wanted = decision.spec.node_name
-        if not wanted:
+        node_name = decision.spec.node_name
+        if not node_name:
             return []
-        others = np.array([name != wanted for name in decision.nodes.names], dtype=np.bool_)
+        others = np.array([name != node_name for name in decision.nodes.names], dtype=np.bool_)
         return [Refusal("node(s) didn't match the requested node name", others, final=True)]
 
 

@@ -11,16 +11,16 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NodeColumns, Taint, Taints, Tolerations
 from k8slab.policies.plugins.base import Decision, Refusal, scaled_to_100
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 
 def tainted(nodes: NodeColumns, tolerations: Tolerations) -> Mask:
     """Return the nodes, bool[N], that have an untolerated NoSchedule or NoExecute taint."""
 
-    def keeps_away(taints: Taints) -> bool:
+    def has_untolerated(taints: Taints) -> bool:
         return any(taint.hard and not any(item.tolerates(taint) for item in tolerations) for taint in taints)
 
-    return np.array([*map(keeps_away, nodes.taints.values), False], dtype=np.bool_)[nodes.taints.codes]
+    return np.array([*map(has_untolerated, nodes.taints.values), False], dtype=np.bool_)[nodes.taints.codes]
 
 
 @dataclass(frozen=True)
@@ -33,29 +33,29 @@ class TaintToleration:
     def refuse(self, decision: Decision) -> Sequence[Refusal]:
         """Reject nodes, grouped by their first untolerated taint."""
         tolerations = decision.tolerations
-        refused: dict[str, Mask] = {}
+        rejected: dict[str, Mask] = {}
         taints = decision.nodes.taints
         for code, taint_set in enumerate(taints.values):
             for taint in taint_set:
                 if taint.hard and not any(item.tolerates(taint) for item in tolerations):
                     reason = f"node(s) had untolerated taint {taint}"
                     nodes = taints.codes == code
-                    refused[reason] = refused[reason] | nodes if reason in refused else nodes
+                    rejected[reason] = rejected[reason] | nodes if reason in rejected else nodes
                     break
-        return [Refusal(reason, nodes, final=True) for reason, nodes in refused.items() if nodes.any()]
+        return [Refusal(reason, nodes, final=True) for reason, nodes in rejected.items() if nodes.any()]
 
     def raw(self, decision: Decision) -> Floats:
         """Return each node's number of untolerated PreferNoSchedule taints."""
         soft = [item for item in decision.tolerations if item.effect in ("", "PreferNoSchedule")]
 
-        def unwelcome(taint: Taint) -> bool:
+        def is_untolerated(taint: Taint) -> bool:
             return taint.effect == "PreferNoSchedule" and not any(item.tolerates(taint) for item in soft)
 
         taints = decision.nodes.taints
-        counts = [sum(map(unwelcome, taint_set)) for taint_set in taints.values]
+        counts = [sum(map(is_untolerated, taint_set)) for taint_set in taints.values]
         return np.array([*counts, 0], dtype=np.float64)[taints.codes]
 
-    def idle(self, snapshot: Snapshot) -> bool:
+    def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no node has a PreferNoSchedule taint."""
         return all(taint.hard for taints in snapshot.nodes.taints.values for taint in taints)
 

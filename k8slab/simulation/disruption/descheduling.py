@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from k8slab.application.disruption.descheduler import STRATEGIES, EvictionLimits, Strategy
 from k8slab.application.disruption.descheduler import Descheduler as DeschedulerLoop
 from k8slab.application.node_autoscaling.running_pods import RunningPods
-from k8slab.domain.api_parsing import check_kinds, listed
+from k8slab.domain.api_parsing import check_field_types, expect_list
 from k8slab.domain.ports import ControllerPort
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.disruption.evictor import daemon_pods, evicting
-from k8slab.simulation.distributions import Span
+from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer
@@ -68,7 +68,7 @@ class Descheduler:
     targets: Mapping[str, float] = field(default_factory=lambda: dict(_HIGH))
     deviation: bool = False
     number_of_nodes: int = 0
-    period: Span = "5m"
+    period: Duration = "5m"
     max_per_node: int | None = None
     max_per_namespace: int | None = None
     max_total: int | None = None
@@ -76,8 +76,8 @@ class Descheduler:
     name: str = "descheduler"
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}")
-        if not listed(self.strategies, f"{self}: strategies", f"some of {', '.join(STRATEGIES)}"):
+        check_field_types(self, f"{self}")
+        if not expect_list(self.strategies, f"{self}: strategies", f"some of {', '.join(STRATEGIES)}"):
             raise InputError(f"{self}: no strategies; expected one or more of {', '.join(STRATEGIES)}")
         for name in self.strategies:
             if name not in STRATEGIES:
@@ -126,7 +126,7 @@ class Descheduler:
         UnknownName
             If `thresholds` names a resource that the cluster does not have.
         """
-        evictor, budgets = evicting(world)
+        evictor, budgets = ensure_evictor(world)
         schema = world.state.schema
         for name in self.thresholds:
             if name not in schema.names:

@@ -70,7 +70,7 @@ class Drains:
             self._due.append((at_ns, row, drain.reason))
             if drain.uncordon is not None:
                 self._due.append((at_ns + duration_ns(drain.uncordon), row, None))
-        self._due.sort(key=lambda one: (one[0], one[2] is not None, one[1]))
+        self._due.sort(key=lambda entry: (entry[0], entry[2] is not None, entry[1]))
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._due[0][0] if self._due else None

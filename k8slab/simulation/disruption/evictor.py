@@ -8,37 +8,37 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.running_pods import of_nodes
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.domain.arrays import Ints
 from k8slab.simulation.runtime.world import World
 
 
-def evicting(world: World) -> tuple[Evictor, DisruptionBudgets]:
+def ensure_evictor(world: World) -> tuple[Evictor, DisruptionBudgets]:
     """Return the run's evictor and budgets, first creating them from the cluster's budgets if needed."""
     if "evictor" not in world.parts:
         budgets = budgets_of(world)
-        evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=lambda rows: staying_pods(world, rows))
+        evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=lambda rows: node_bound_pods(world, rows))
         world.calendar.add(evictor)
         world.parts["evictor"] = evictor
-    found: Evictor = world.parts["evictor"]
-    return found, found.budgets
+    shared: Evictor = world.parts["evictor"]
+    return shared, shared.budgets
 
 
-def end_those_leaving(world: World) -> None:
+def adopt_terminating_pods(world: World) -> None:
     """Schedule the removal of pods that are already terminating when the run begins."""
     if world.state.pod_leaving.any():
-        evicting(world)[0].take_over(world.clock.now())
+        ensure_evictor(world)[0].take_over(world.clock.now())
 
 
-def budgets_of(world: World, given: Sequence[Budget] = ()) -> DisruptionBudgets:
+def budgets_of(world: World, overrides: Sequence[Budget] = ()) -> DisruptionBudgets:
     """Combine `overrides` with the cluster's budgets, replacing those with the same namespace and name."""
-    names = {(budget.namespace, budget.name) for budget in given}
-    own = [
-        Budget(f"{one.namespace}/{one.name}", one.spec, one.namespace, one.selector)
-        for one in world.state.objects.budgets
-        if (one.namespace, one.name) not in names
+    names = {(budget.namespace, budget.name) for budget in overrides}
+    imported = [
+        Budget(f"{item.namespace}/{item.name}", item.spec, item.namespace, item.selector)
+        for item in world.state.objects.budgets
+        if (item.namespace, item.name) not in names
     ]
-    return DisruptionBudgets(world.state, [*given, *own], scales=world.workloads)
+    return DisruptionBudgets(world.state, [*overrides, *imported], scales=world.workloads)
 
 
 def daemon_pods(world: World, rows: Ints) -> np.ndarray:
@@ -52,6 +52,6 @@ def pods_of_kind(world: World, kind: str, rows: Ints) -> np.ndarray:
     return np.array([owner >= 0 and world.workloads.spec(owner).kind == kind for owner in owners], dtype=np.bool_)
 
 
-def staying_pods(world: World, rows: Ints) -> np.ndarray:
+def node_bound_pods(world: World, rows: Ints) -> np.ndarray:
     """Return bool[n]: pods tied to their node, which are static pods and simulated or imported DaemonSet pods."""
-    return np.asarray(daemon_pods(world, rows) | of_nodes(world.state.pod_specs(rows)))
+    return np.asarray(daemon_pods(world, rows) | is_node_bound(world.state.pod_specs(rows)))

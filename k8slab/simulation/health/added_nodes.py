@@ -22,15 +22,15 @@ from k8slab.simulation.health.fault_times import (
     FaultTargets,
     FaultTimes,
     Weibull,
-    arrivals,
+    combine_faults,
+    draw_poisson_times,
     fault_times,
-    together,
 )
 from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, ListedFailures
 
 
 @dataclass(frozen=True)
-class Newcomer:
+class AddedNode:
     """A node that is added during a run.
 
     neighbors : label -> (row, name) of the other existing nodes that have the same value of that label
@@ -40,17 +40,17 @@ class Newcomer:
     name: str
     labels: Mapping[str, str]
     at_ns: int
-    neighbours: Callable[[str], list[tuple[int, str]]]
+    neighbors: Callable[[str], list[tuple[int, str]]]
 
     @cached_property
-    def alone(self) -> FaultTargets:
+    def targets(self) -> FaultTargets:
         """Fault targets that consist of only this node."""
         first = np.zeros(1, dtype=np.int32)
         return FaultTargets(Names([self.name]), {key: Codes(first, (value,)) for key, value in self.labels.items()})
 
 
 @dataclass(frozen=True)
-class Beginning:
+class InitialFaults:
     """The initial nodes of a run, and the faults that one specification drew for them."""
 
     targets: FaultTargets
@@ -59,10 +59,10 @@ class Beginning:
     streams: Streams
 
 
-Draw: TypeAlias = Callable[[Newcomer], FaultTimes]
+FaultSampler: TypeAlias = Callable[[AddedNode], FaultTimes]
 
 
-def drawing_for(fault: Fault, beginning: Beginning) -> Draw:
+def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
     """Return a function that draws this fault for each added node. Its result may include neighbors.
 
     An added node shares the outages of its group, if the fault's `values` include that group. A fault that names its
@@ -70,106 +70,106 @@ def drawing_for(fault: Fault, beginning: Beginning) -> Draw:
     is added.
     """
     if isinstance(fault, CorrelatedFailures):
-        return _Correlated(fault, beginning).draw
+        return _CorrelatedSampler(fault, initial).draw
     if isinstance(fault, GroupFailures):
-        return lambda node: _with_its_group(fault, beginning, node)
+        return lambda node: _draw_for_group(fault, initial, node)
     if isinstance(fault, ListedFailures):
-        return lambda node: _listed(fault, node)
+        return lambda node: _draw_listed(fault, node)
     if getattr(fault, "nodes", ()) or type(fault).draw is Fault.draw:
         return lambda node: NO_FAULTS
-    return lambda node: _alone(fault, beginning, node)
+    return lambda node: _draw_independent(fault, initial, node)
 
 
-def _alone(fault: Fault, beginning: Beginning, node: Newcomer) -> FaultTimes:
-    rng = beginning.streams.generator(f"faults/{fault.name}/{node.name}")
-    found = fault.draw(node.alone, beginning.until_ns - node.at_ns, rng)
-    if not len(found.start_ns):
-        return found
-    return found._replace(start_ns=found.start_ns + node.at_ns, node_row=np.full_like(found.node_row, node.row))
+def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> FaultTimes:
+    rng = initial.streams.generator(f"faults/{fault.name}/{node.name}")
+    times = fault.draw(node.targets, initial.until_ns - node.at_ns, rng)
+    if not len(times.start_ns):
+        return times
+    return times._replace(start_ns=times.start_ns + node.at_ns, node_row=np.full_like(times.node_row, node.row))
 
 
-def _with_its_group(fault: GroupFailures, beginning: Beginning, node: Newcomer) -> FaultTimes:
+def _draw_for_group(fault: GroupFailures, initial: InitialFaults, node: AddedNode) -> FaultTimes:
     value = node.labels.get(fault.label)
     if value is None or (fault.values and value not in fault.values):
         return NO_FAULTS
-    column = beginning.targets.labels.get(fault.label, Codes.none(0))
-    known = np.flatnonzero(column.equals(value)) if value in column.values else np.zeros(0, dtype=np.int64)
-    if len(known):
-        found = beginning.drawn.take(beginning.drawn.node_row == known[0])
+    column = initial.targets.labels.get(fault.label, Codes.none(0))
+    members = np.flatnonzero(column.equals(value)) if value in column.values else np.zeros(0, dtype=np.int64)
+    if len(members):
+        times = initial.drawn.take(initial.drawn.node_row == members[0])
     else:
         # Seed a new group from its name, so that all nodes added to it fail together.
-        rng = beginning.streams.generator(f"faults/{fault.name}/{fault.label}={value}")
+        rng = initial.streams.generator(f"faults/{fault.name}/{fault.label}={value}")
         group = FaultTargets(Names([node.name]), {fault.label: Codes.of([value])})
-        found = replace(fault, values=()).draw(group, beginning.until_ns, rng)
-    return _from(found, node)
+        times = replace(fault, values=()).draw(group, initial.until_ns, rng)
+    return _clip_to_node(times, node)
 
 
-def _listed(fault: ListedFailures, node: Newcomer) -> FaultTimes:
+def _draw_listed(fault: ListedFailures, node: AddedNode) -> FaultTimes:
     parts = []
     for number, event in enumerate(fault.events):
         if "label" in event and node.labels.get(event["label"]) == event["value"]:
             at, duration, effect, value = fault.event(number)
-            one = np.array([at], dtype=np.int64), effect, np.array([node.row]), np.array([duration], dtype=np.int64)
-            parts.append(fault_times(*one, value))
-    return _from(together(parts), node)
+            columns = np.array([at], dtype=np.int64), effect, np.array([node.row]), np.array([duration], dtype=np.int64)
+            parts.append(fault_times(*columns, value))
+    return _clip_to_node(combine_faults(parts), node)
 
 
-def _from(found: FaultTimes, node: Newcomer) -> FaultTimes:
+def _clip_to_node(times: FaultTimes, node: AddedNode) -> FaultTimes:
     """Assign faults to the node, clipped to the time it is added. It can join an outage in progress."""
-    found = found.take(found.end_ns > node.at_ns)
-    if not len(found.start_ns):
-        return found
-    start = np.maximum(found.start_ns, node.at_ns)
-    return found._replace(
-        start_ns=start, duration_ns=found.end_ns - start, node_row=np.full_like(found.node_row, node.row)
+    times = times.take(times.end_ns > node.at_ns)
+    if not len(times.start_ns):
+        return times
+    start = np.maximum(times.start_ns, node.at_ns)
+    return times._replace(
+        start_ns=start, duration_ns=times.end_ns - start, node_row=np.full_like(times.node_row, node.row)
     )
 
 
 @dataclass
-class _Correlated:
+class _CorrelatedSampler:
     """Correlated failures of added nodes, which both follow their neighbors' failures and cause their own.
 
     primary_failures : label value -> [(node name, failure times)], for initial and added nodes
     """
 
     fault: CorrelatedFailures
-    beginning: Beginning
-    cases: dict[str, list[tuple[str, Ints]]] = field(default_factory=dict)
+    initial: InitialFaults
+    primary_failures: dict[str, list[tuple[str, Ints]]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        targets, label = self.beginning.targets, self.fault.label
-        rng = self.beginning.streams.generator(f"faults/{self.fault.name}")
-        at, struck = self.fault.strikes(targets, self.beginning.until_ns, rng)
-        for row in np.unique(struck).tolist():
+        targets, label = self.initial.targets, self.fault.label
+        rng = self.initial.streams.generator(f"faults/{self.fault.name}")
+        at, failed = self.fault.strikes(targets, self.initial.until_ns, rng)
+        for row in np.unique(failed).tolist():
             value = targets.labels[label][row]
             assert value is not None, f"node row {row} failed but has no label {label!r}"
-            self.cases.setdefault(value, []).append((targets.names[row], at[struck == row]))
+            self.primary_failures.setdefault(value, []).append((targets.names[row], at[failed == row]))
 
-    def draw(self, node: Newcomer) -> FaultTimes:
+    def draw(self, node: AddedNode) -> FaultTimes:
         value = node.labels.get(self.fault.label)
         if value is None:
             return NO_FAULTS
-        rng = self.beginning.streams.generator(f"faults/{self.fault.name}/{node.name}")
-        until = self.beginning.until_ns - node.at_ns
-        strikes = node.at_ns + arrivals(1 / self.fault.ns("mtbf"), until, rng)
-        parts = [self._down(strikes, node.row, rng)]
-        cases = self.cases.setdefault(value, [])
+        rng = self.initial.streams.generator(f"faults/{self.fault.name}/{node.name}")
+        until = self.initial.until_ns - node.at_ns
+        failures = node.at_ns + draw_poisson_times(1 / self.fault.ns("mtbf"), until, rng)
+        parts = [self._down(failures, node.row, rng)]
+        primaries = self.primary_failures.setdefault(value, [])
         # Use one stream per pair of nodes, so that the draw does not depend on which other nodes exist.
-        for other, at in cases:
+        for other, at in primaries:
             parts.append(self._follow(at[at >= node.at_ns], node.row, f"{other}/{node.name}"))
-        for row, name in node.neighbours(self.fault.label) if len(strikes) else ():
-            parts.append(self._follow(strikes, row, f"{node.name}/{name}"))
-        cases.append((node.name, strikes))
-        found = together(parts)
-        return found.take(found.start_ns < self.beginning.until_ns)
+        for row, name in node.neighbors(self.fault.label) if len(failures) else ():
+            parts.append(self._follow(failures, row, f"{node.name}/{name}"))
+        primaries.append((node.name, failures))
+        times = combine_faults(parts)
+        return times.take(times.start_ns < self.initial.until_ns)
 
     def _follow(self, at: Ints, row: int, pair: str) -> FaultTimes:
         if not len(at):
             return NO_FAULTS
-        rng = self.beginning.streams.generator(f"faults/{self.fault.name}/{pair}")
+        rng = self.initial.streams.generator(f"faults/{self.fault.name}/{pair}")
         at = at[rng.random(len(at)) < self.fault.probability]
         return self._down(at + Weibull(self.fault.ns("lag")).draw(len(at), rng), row, rng)
 
     def _down(self, at: Ints, row: int, rng: np.random.Generator) -> FaultTimes:
-        lasting = self.fault.weibull("repair", "repair_shape").draw(len(at), rng)
-        return fault_times(at, DOWN, np.full(len(at), row, dtype=np.int64), lasting)
+        duration = self.fault.weibull("repair", "repair_shape").draw(len(at), rng)
+        return fault_times(at, DOWN, np.full(len(at), row, dtype=np.int64), duration)

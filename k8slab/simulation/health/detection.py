@@ -13,7 +13,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.instants import SECOND_NS
-from k8slab.simulation.health.fault_times import DOWN, merged
+from k8slab.simulation.health.fault_times import DOWN, merge_intervals
 from k8slab.simulation.health.node_timelines import removed_ns
 
 if TYPE_CHECKING:
@@ -35,8 +35,8 @@ class Detection:
     down_start_ns: Ints
     down_end_ns: Ints
     suspicions: Suspicions
-    found_ns: Ints
-    right: npt.NDArray[np.bool_]
+    detected_ns: Ints
+    correct: npt.NDArray[np.bool_]
 
     @property
     def delay_s(self) -> npt.NDArray[np.float64]:
@@ -44,14 +44,14 @@ class Detection:
 
         An outage that begins during a false suspicion has a delay of 0.
         """
-        delay = (self.found_ns - self.down_start_ns) / SECOND_NS
-        return np.where(self.found_ns == NEVER, np.nan, delay)
+        delay = (self.detected_ns - self.down_start_ns) / SECOND_NS
+        return np.where(self.detected_ns == NEVER, np.nan, delay)
 
-    def wrong_s(self) -> float:
+    def false_suspicion_s(self) -> float:
         """Return the total time for which nodes were suspected while up, in node-seconds."""
         suspected = (self.suspicions.end_ns - self.suspicions.start_ns).sum()
-        both = _overlap(self)
-        return float((suspected - both) / SECOND_NS)
+        overlap = _overlap(self)
+        return float((suspected - overlap) / SECOND_NS)
 
     def scores(self) -> dict[str, float]:
         """Return counts, precision, recall and statistics of the detection delay.
@@ -63,50 +63,50 @@ class Detection:
         of failure detectors" (IEEE Transactions on Computers 51, 2002).
         """
         delay = self.delay_s[~np.isnan(self.delay_s)]
-        outages, suspicions = len(self.found_ns), len(self.right)
-        found, right = len(delay), int(self.right.sum())
-        spread = {
-            f"delay_{name}_s": float(of(delay)) if found else np.nan
-            for name, of in (
+        outages, suspicions = len(self.detected_ns), len(self.correct)
+        detected, correct = len(delay), int(self.correct.sum())
+        delay_stats = {
+            f"delay_{name}_s": float(statistic(delay)) if detected else np.nan
+            for name, statistic in (
                 ("mean", np.mean), ("median", np.median), ("p95", lambda d: np.percentile(d, 95)), ("max", np.max)
             )
         }  # fmt: skip
         return {
             "outages": outages,
-            "found": found,
+            "found": detected,
             "suspicions": suspicions,
-            "right": right,
-            "wrong": suspicions - right,
-            "precision": right / suspicions if suspicions else np.nan,
-            "recall": found / outages if outages else np.nan,
-            **spread,
-            "wrong_s": self.wrong_s(),
+            "right": correct,
+            "wrong": suspicions - correct,
+            "precision": correct / suspicions if suspicions else np.nan,
+            "recall": detected / outages if outages else np.nan,
+            **delay_stats,
+            "wrong_s": self.false_suspicion_s(),
         }
 
 
-def detect(world: World, detector: FailureDetector) -> Detection:
+def evaluate_detector(world: World, detector: FailureDetector) -> Detection:
     """Evaluate a detector on a run's heartbeats, whether or not the run used it."""
-    lives = world.parts["lives"]
-    down, until = lives.faults.only(DOWN), np.minimum(removed_ns(world), world.clock.now())
-    node, start, end = merged(down.node_row, down.start_ns, np.minimum(down.end_ns, until[down.node_row]))
-    lived = start < until[node]
-    suspicions = _until(lives.heartbeats.suspicions(detector), until)
-    return judge(node[lived], start[lived], end[lived], suspicions)
+    timelines = world.parts["lives"]
+    down, until = timelines.faults.only(DOWN), np.minimum(removed_ns(world), world.clock.now())
+    node, start, end = merge_intervals(down.node_row, down.start_ns, np.minimum(down.end_ns, until[down.node_row]))
+    in_run = start < until[node]
+    suspicions = _clip(timelines.heartbeats.suspicions(detector), until)
+    return match_suspicions(node[in_run], start[in_run], end[in_run], suspicions)
 
 
-def judge(down_node: Ints, down_start_ns: Ints, down_end_ns: Ints, suspicions: Suspicions) -> Detection:
+def match_suspicions(down_node: Ints, down_start_ns: Ints, down_end_ns: Ints, suspicions: Suspicions) -> Detection:
     """Match suspicions with outages. Each must be disjoint per node, and sorted by node and time."""
-    found = np.full(len(down_node), NEVER)
-    right = np.zeros(len(suspicions.node_rows), dtype=np.bool_)
+    detected_ns = np.full(len(down_node), NEVER)
+    correct = np.zeros(len(suspicions.node_rows), dtype=np.bool_)
     first = np.searchsorted(suspicions.node_rows, down_node, side="left")
     after = np.searchsorted(suspicions.node_rows, down_node, side="right")
     for outage, (begin, end) in enumerate(zip(first.tolist(), after.tolist(), strict=True)):
         starts, ends = suspicions.start_ns[begin:end], suspicions.end_ns[begin:end]
-        both = (starts < down_end_ns[outage]) & (ends > down_start_ns[outage])
-        if both.any():
-            right[begin:end] |= both
-            found[outage] = max(int(starts[both][0]), int(down_start_ns[outage]))
-    return Detection(down_node, down_start_ns, down_end_ns, suspicions, found, right)
+        overlap = (starts < down_end_ns[outage]) & (ends > down_start_ns[outage])
+        if overlap.any():
+            correct[begin:end] |= overlap
+            detected_ns[outage] = max(int(starts[overlap][0]), int(down_start_ns[outage]))
+    return Detection(down_node, down_start_ns, down_end_ns, suspicions, detected_ns, correct)
 
 
 def all_detectors(world: World) -> Mapping[str, FailureDetector]:
@@ -115,7 +115,7 @@ def all_detectors(world: World) -> Mapping[str, FailureDetector]:
     return {type(health.detector).__name__: health.detector, **health.compare}
 
 
-def _until(suspicions: Suspicions, until_ns: Ints) -> Suspicions:
+def _clip(suspicions: Suspicions, until_ns: Ints) -> Suspicions:
     """Clip suspicions to each node's removal or the end of the run, which may have been interrupted."""
     until = until_ns[suspicions.node_rows]
     begun = suspicions.start_ns < until
@@ -134,13 +134,13 @@ def _overlap(detection: Detection) -> int:
     step = np.concatenate([np.full(len(edge[0]), sign) for edge in edges.values() for sign in (1, -1)])
     order = np.lexsort((step, at, node))
     level = np.cumsum(step[order])
-    lasting = np.diff(at[order], append=at[order][-1:])
+    durations = np.diff(at[order], append=at[order][-1:])
     # Between a node's last edge and the next node's first the level is 0.
-    return int(lasting[level == 2].sum())
+    return int(durations[level == 2].sum())
 
 
 @dataclass(frozen=True, eq=False)
-class Repairs:
+class TaintEvictions:
     """Taint-based evictions and their cost.
 
     evicted_ns  : int64[E]  when each pod was evicted
@@ -153,43 +153,43 @@ class Repairs:
 
     evicted_ns: Ints
     pod_rows: Ints
-    for_nothing: npt.NDArray[np.bool_]
+    unnecessary: npt.NDArray[np.bool_]
     lost_ns: Ints
     ran_ns: Ints
 
     def costs(self) -> dict[str, float]:
         """Return the number of evictions and the pod-seconds lost, in total and for unnecessary evictions."""
-        nothing = self.for_nothing
+        unnecessary = self.unnecessary
         return {
-            "moved": len(nothing),
-            "moved_for_nothing": int(nothing.sum()),
+            "moved": len(unnecessary),
+            "moved_for_nothing": int(unnecessary.sum()),
             "lost_pod_s": float(self.lost_ns.sum() / SECOND_NS),
-            "lost_pod_s_for_nothing": float(self.lost_ns[nothing].sum() / SECOND_NS),
-            "work_lost_s_for_nothing": float(self.ran_ns[nothing].sum() / SECOND_NS),
+            "lost_pod_s_for_nothing": float(self.lost_ns[unnecessary].sum() / SECOND_NS),
+            "work_lost_s_for_nothing": float(self.ran_ns[unnecessary].sum() / SECOND_NS),
         }
 
 
-def repairs(world: World) -> Repairs:
+def taint_evictions(world: World) -> TaintEvictions:
     """Return all taint-based evictions of a run, in order."""
-    told = world.sink.columns("healing")
+    events = world.sink.columns("healing")
     by_taint = np.array(
-        [a == "evict" and r.startswith("taint ") for a, r in zip(told["action"], told["reason"], strict=True)],
+        [a == "evict" and r.startswith("taint ") for a, r in zip(events["action"], events["reason"], strict=True)],
         dtype=np.bool_,
     )
-    at, pods, nodes = (told[name][by_taint].astype(np.int64) for name in ("time_ns", "pod_row", "node_row"))
+    at, pods, nodes = (events[name][by_taint].astype(np.int64) for name in ("time_ns", "pod_row", "node_row"))
     journal = world.state.journal.columns()
     successor = _successors(world, journal, at, pods)
     ready = _next_ready(world, journal, successor, at)
-    return Repairs(at, pods, ~_was_down(world, nodes, at), ready - at, at - _last_start(journal, pods, at))
+    return TaintEvictions(at, pods, ~_was_down(world, nodes, at), ready - at, at - _last_start(journal, pods, at))
 
 
 def _was_down(world: World, nodes: Ints, at_ns: Ints) -> npt.NDArray[np.bool_]:
     node, start, end = world.parts["node_faults"].down
-    found = np.zeros(len(nodes), dtype=np.bool_)
-    for case, (row, now) in enumerate(zip(nodes.tolist(), at_ns.tolist(), strict=True)):
-        mine = node == row
-        found[case] = bool(((start[mine] <= now) & (now < end[mine])).any())
-    return found
+    down = np.zeros(len(nodes), dtype=np.bool_)
+    for index, (row, now) in enumerate(zip(nodes.tolist(), at_ns.tolist(), strict=True)):
+        on_node = node == row
+        down[index] = bool(((start[on_node] <= now) & (now < end[on_node])).any())
+    return down
 
 
 def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_ns: Ints, pods: Ints) -> Ints:
@@ -199,16 +199,16 @@ def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_n
     added = journal["verb"] == VERBS.index("POD_ADDED")
     rows, times = journal["pod_row"][added], journal["time_ns"][added]
     owners = world.state.pod_owner
-    made: dict[tuple[int, int], list[int]] = {}
+    created: dict[tuple[int, int], list[int]] = {}
     for row, time in zip(rows.tolist(), times.tolist(), strict=True):
         if owners[row] >= 0:
-            made.setdefault((time, int(owners[row])), []).append(row)
-    found = []
+            created.setdefault((time, int(owners[row])), []).append(row)
+    successors = []
     for time, pod in zip(at_ns.tolist(), pods.tolist(), strict=True):
         owner = int(owners[pod])
-        waiting = made.get((time, owner), [])
-        found.append(pod if owner < 0 else (waiting.pop(0) if waiting else -1))
-    return np.array(found, dtype=np.int64)
+        replacements = created.get((time, owner), [])
+        successors.append(pod if owner < 0 else (replacements.pop(0) if replacements else -1))
+    return np.array(successors, dtype=np.int64)
 
 
 def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods: Ints, at_ns: Ints) -> Ints:
@@ -220,26 +220,26 @@ def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods
     order = np.lexsort((times, rows))
     rows, times = rows[order], times[order]
     startup = world.state.pod_startup_ns
-    found = np.full(len(pods), until)
-    for case, (pod, now) in enumerate(zip(pods.tolist(), at_ns.tolist(), strict=True)):
-        mine = times[np.searchsorted(rows, pod, side="left") : np.searchsorted(rows, pod, side="right")]
-        later = mine[mine >= now]
+    ready_ns = np.full(len(pods), until)
+    for index, (pod, now) in enumerate(zip(pods.tolist(), at_ns.tolist(), strict=True)):
+        bind_times = times[np.searchsorted(rows, pod, side="left") : np.searchsorted(rows, pod, side="right")]
+        later = bind_times[bind_times >= now]
         if pod >= 0 and len(later):
-            found[case] = min(int(later[0] + startup[pod]), until)
-    return found
+            ready_ns[index] = min(int(later[0] + startup[pod]), until)
+    return ready_ns
 
 
 def _last_start(journal: Mapping[str, npt.NDArray[np.int64]], pods: Ints, at_ns: Ints) -> Ints:
     from k8slab.state import VERBS
 
-    bound, again = (journal["verb"] == VERBS.index(verb) for verb in ("BOUND", "RESTARTED"))
-    rows = np.concatenate([journal["pod_row"][bound], journal["pod_row"][again]])
-    times = np.concatenate([journal["time_ns"][bound], journal["value"][again]])
+    bound, restarted = (journal["verb"] == VERBS.index(verb) for verb in ("BOUND", "RESTARTED"))
+    rows = np.concatenate([journal["pod_row"][bound], journal["pod_row"][restarted]])
+    times = np.concatenate([journal["time_ns"][bound], journal["value"][restarted]])
     order = np.lexsort((times, rows))
     rows, times = rows[order], times[order]
-    found = at_ns.copy()
-    for case, (pod, now) in enumerate(zip(pods.tolist(), at_ns.tolist(), strict=True)):
-        mine = times[np.searchsorted(rows, pod, side="left") : np.searchsorted(rows, pod, side="right")]
-        before = mine[mine <= now]
-        found[case] = int(before[-1]) if len(before) else now
-    return found
+    started_ns = at_ns.copy()
+    for index, (pod, now) in enumerate(zip(pods.tolist(), at_ns.tolist(), strict=True)):
+        start_times = times[np.searchsorted(rows, pod, side="left") : np.searchsorted(rows, pod, side="right")]
+        before = start_times[start_times <= now]
+        started_ns[index] = int(before[-1]) if len(before) else now
+    return started_ns

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from k8slab.errors import InputError
-from k8slab.simulation.health.fault_times import FaultTargets, FaultTimes, Weibull, together
+from k8slab.simulation.health.fault_times import FaultTargets, FaultTimes, Weibull, combine_faults
 from k8slab.units import duration_ns
 
 
@@ -68,7 +68,7 @@ class Fault:
         FaultTimes
             One row per fault and affected node.
         """
-        return together([])
+        return combine_faults([])
 
     def where(self, key: str) -> str:
         """Return the location of field `key`, for error messages."""
@@ -80,7 +80,7 @@ class Fault:
 
     def weibull(self, mean: str, shape: str) -> Weibull:
         """Return the Weibull distribution defined by the fields named `mean` and `shape`."""
-        return Weibull(self.ns(mean), weibull_shape(getattr(self, shape), self.where(shape)))
+        return Weibull(self.ns(mean), check_weibull_shape(getattr(self, shape), self.where(shape)))
 
     def ns_range(self, key: str) -> tuple[int, int]:
         """Return (min, max) in nanoseconds for field `key`, which holds one duration or a pair."""
@@ -95,40 +95,40 @@ class Fault:
 
 
 def _span_ns(value: Any, where: str, least_ns: int) -> int:
-    return _known_ns(value, where, least_ns) if isinstance(value, str) else duration_ns(value, where, least_ns=least_ns)
+    return _cached_ns(value, where, least_ns) if isinstance(value, str) else duration_ns(value, where, least_ns=least_ns)
 
 
 # Cached because it is called for every added node, and parsing a string takes as long as a draw.
 @lru_cache(maxsize=1024)
-def _known_ns(text: str, where: str, least_ns: int) -> int:
+def _cached_ns(text: str, where: str, least_ns: int) -> int:
     return duration_ns(text, where, least_ns=least_ns)
 
 
-def number(value: Any, where: str) -> float:
+def check_number(value: Any, where: str) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise InputError(f"{where}: {value!r}; expected a number")
     return float(value)
 
 
-def weibull_shape(value: Any, where: str) -> float:
-    if not 0 <= number(value, where) <= 100 or 0 < number(value, where) < 0.05:
+def check_weibull_shape(value: Any, where: str) -> float:
+    if not 0 <= check_number(value, where) <= 100 or 0 < check_number(value, where) < 0.05:
         raise InputError(f"{where}: {value!r}; expected a Weibull shape from 0.05 to 100, or 0 for a constant")
-    return number(value, where)
+    return check_number(value, where)
 
 
-def factor_of(value: Any, where: str) -> float:
-    if not 1 <= number(value, where) < float("inf"):
+def check_factor(value: Any, where: str) -> float:
+    if not 1 <= check_number(value, where) < float("inf"):
         raise InputError(f"{where}: {value!r}; expected a factor of 1 or more")
-    return number(value, where)
+    return check_number(value, where)
 
 
-def probability_of(value: Any, where: str) -> float:
-    if not 0 <= number(value, where) <= 1:
+def check_probability(value: Any, where: str) -> float:
+    if not 0 <= check_number(value, where) <= 1:
         raise InputError(f"{where}: {value!r}; expected a probability from 0 to 1")
-    return number(value, where)
+    return check_number(value, where)
 
 
-def chance_of(value: Any, where: str) -> float:
-    if not 0 <= number(value, where) < 1:
+def check_probability_below_one(value: Any, where: str) -> float:
+    if not 0 <= check_number(value, where) < 1:
         raise InputError(f"{where}: {value!r}; expected a probability of at least 0 and less than 1")
-    return number(value, where)
+    return check_number(value, where)

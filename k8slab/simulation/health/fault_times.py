@@ -77,22 +77,22 @@ class FaultTargets:
 
     def rows(self, names: Iterable[str]) -> Ints:
         """Return the rows of the named nodes, or all rows if `names` is empty. Raises UnknownName."""
-        wanted = list(names)
-        if not wanted:
+        selected = list(names)
+        if not selected:
             return np.arange(len(self.names))
-        found = [self.names.row(name) for name in wanted]
-        for name, row in zip(wanted, found, strict=True):
+        rows = [self.names.row(name) for name in selected]
+        for name, row in zip(selected, rows, strict=True):
             if row < 0:
                 raise UnknownName("node", name, self.names)
-        return np.array(found, dtype=np.int64)
+        return np.array(rows, dtype=np.int64)
 
-    def groups(self, label: str, wanted: Iterable[str] = ()) -> list[Ints]:
+    def groups(self, label: str, selected: Iterable[str] = ()) -> list[Ints]:
         """Return the node rows for each selected value of a label (default: all). Raises UnknownName."""
         if label not in self.labels and label not in self.launch_labels:
             raise UnknownName("node label", label, {*self.labels, *self.launch_labels})
         column = self.labels.get(label, Codes.none(len(self.names)))
         known = {*column.values, *self.launch_labels.get(label, ())}
-        values = list(wanted) or list(column.values)
+        values = list(selected) or list(column.values)
         for value in values:
             if value not in known:
                 raise UnknownName(f"value of node label {label!r}", value, known)
@@ -119,32 +119,32 @@ class Weibull:
         return np.maximum(drawn, 1).astype(np.int64)
 
 
-def renewals(
-    count: int, between: Weibull, lasting: Weibull, until_ns: int, rng: np.random.Generator
+def draw_renewals(
+    count: int, uptime: Weibull, downtime: Weibull, until_ns: int, rng: np.random.Generator
 ) -> tuple[Ints, Ints, Ints]:
     """Draw `count` alternating renewal processes. Return (process, start, duration), each int64[F].
 
     Every process starts with a fresh uptime at 0. Each vectorized round draws one more failure per process, so the
     number of rounds is the largest failure count. Failures that start at or after `until_ns` are omitted.
     """
-    FAULTS.check(count * (until_ns / max(between.mean_ns + lasting.mean_ns, 1)), "expected faults (until / mtbf)")
+    FAULTS.check(count * (until_ns / max(uptime.mean_ns + downtime.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
     now = np.zeros(count, dtype=np.int64)
     running = np.arange(count)
     while len(running):
-        start = now[running] + between.draw(len(running), rng)
+        start = now[running] + uptime.draw(len(running), rng)
         within = start < until_ns
         if not np.count_nonzero(within):
             break
         running, start = running[within], start[within]
-        duration = lasting.draw(len(running), rng)
+        duration = downtime.draw(len(running), rng)
         parts.append((running, start, duration))
         now[running] = start + duration
-    which, start, duration = (np.concatenate(column) for column in zip(*parts, strict=True)) if parts else _NOTHING
-    return which, start, duration
+    process, start, duration = (np.concatenate(column) for column in zip(*parts, strict=True)) if parts else _NOTHING
+    return process, start, duration
 
 
-def arrivals(rate_per_ns: float, until_ns: int, rng: np.random.Generator) -> Ints:
+def draw_poisson_times(rate_per_ns: float, until_ns: int, rng: np.random.Generator) -> Ints:
     """Return int64[A], ascending: the event times of a Poisson process on [0, `until_ns`)."""
     FAULTS.check(rate_per_ns * until_ns, "expected faults in the run")
     count = int(rng.poisson(rate_per_ns * until_ns))
@@ -172,16 +172,16 @@ def fault_times(
     )
 
 
-def together(parts: Iterable[FaultTimes]) -> FaultTimes:
+def combine_faults(parts: Iterable[FaultTimes]) -> FaultTimes:
     """Concatenate faults and sort them by start, node and effect. `source` is set to the part's index."""
-    given = [part._replace(source=np.full(len(part.start_ns), s, dtype=np.int16)) for s, part in enumerate(parts)]
-    if not given:
+    tagged = [part._replace(source=np.full(len(part.start_ns), s, dtype=np.int16)) for s, part in enumerate(parts)]
+    if not tagged:
         return NO_FAULTS
-    joined = FaultTimes(*(np.concatenate(columns) for columns in zip(*given, strict=True)))
+    joined = FaultTimes(*(np.concatenate(columns) for columns in zip(*tagged, strict=True)))
     return joined.take(np.lexsort((joined.source, joined.effect, joined.node_row, joined.start_ns)))
 
 
-def merged(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints, Ints, Ints]:
+def merge_intervals(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints, Ints, Ints]:
     """Return the union of each node's intervals as (node, start, end), sorted by node and start.
 
     Intervals that touch are merged.
@@ -193,32 +193,32 @@ def merged(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints, Ints, In
     node, start, end = node_row[order], start_ns[order], end_ns[order]
     if not len(node):
         return node, start, end
-    first, reach = _apart(node, start, end)
+    first, latest_end = _find_boundaries(node, start, end)
     last = np.append(np.flatnonzero(first)[1:] - 1, len(node) - 1)
-    return node[first], start[first], reach[last]
+    return node[first], start[first], latest_end[last]
 
 
-def clustered(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
+def merged_index(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
     """Return int64[F]: for each interval, the index of the result of `merge_intervals` that contains it.
 
     >>> clustered(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5])).tolist()
     [1, 0, 1]
     """
     order = np.lexsort((start_ns, node_row))
-    found = np.zeros(len(order), dtype=np.int64)
+    index = np.zeros(len(order), dtype=np.int64)
     if len(order):
-        first, _ = _apart(node_row[order], start_ns[order], end_ns[order])
-        found[order] = np.cumsum(first) - 1
-    return found
+        first, _ = _find_boundaries(node_row[order], start_ns[order], end_ns[order])
+        index[order] = np.cumsum(first) - 1
+    return index
 
 
-def _apart(node: Ints, start: Ints, end: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
+def _find_boundaries(node: Ints, start: Ints, end: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
     """Return (starts a merged interval: bool[F], latest end so far: int64[F]) for input sorted by node and start."""
-    reach = _reach(node, end)
-    return np.append(True, (node[1:] != node[:-1]) | (start[1:] > reach[:-1])), reach
+    latest_end = _running_end(node, end)
+    return np.append(True, (node[1:] != node[:-1]) | (start[1:] > latest_end[:-1])), latest_end
 
 
-def _reach(node: Ints, end: Ints) -> Ints:
+def _running_end(node: Ints, end: Ints) -> Ints:
     """Return the running maximum of `end` within each node. `node` must be ascending."""
     # Use ranks instead of times, so that each node's values exceed the previous node's and one accumulate suffices.
     by_end = np.lexsort((end, node))

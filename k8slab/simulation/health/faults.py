@@ -17,7 +17,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.health.fault_base import Fault, chance_of, factor_of, probability_of
+from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability, check_probability_below_one
 from k8slab.simulation.health.fault_times import (
     DOWN,
     EFFECTS,
@@ -27,10 +27,10 @@ from k8slab.simulation.health.fault_times import (
     FaultTargets,
     FaultTimes,
     Weibull,
-    arrivals,
+    combine_faults,
+    draw_poisson_times,
+    draw_renewals,
     fault_times,
-    renewals,
-    together,
 )
 from k8slab.units import duration_ns
 
@@ -74,9 +74,9 @@ class NodeFailures(Fault):
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
-        between, lasting = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
-        which, start, duration = renewals(len(rows), between, lasting, until_ns, rng)
-        return fault_times(start, DOWN, rows[which], duration)
+        uptime, downtime = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
+        index, start, duration = draw_renewals(len(rows), uptime, downtime, until_ns, rng)
+        return fault_times(start, DOWN, rows[index], duration)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -117,9 +117,9 @@ class GroupFailures(Fault):
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         groups = targets.groups(self.label, self.values)
-        between, lasting = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
-        which, start, duration = renewals(len(groups), between, lasting, until_ns, rng)
-        return _of_groups(groups, which, start, duration, DOWN)
+        uptime, downtime = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
+        index, start, duration = draw_renewals(len(groups), uptime, downtime, until_ns, rng)
+        return _expand_groups(groups, index, start, duration, DOWN)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -213,24 +213,24 @@ class CorrelatedFailures(Fault):
     def check(self) -> None:
         self.ns("mtbf"), self.ns("lag")
         self.weibull("repair", "repair_shape")
-        probability_of(self.probability, self.where("probability"))
+        check_probability(self.probability, self.where("probability"))
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        at, struck = self.strikes(targets, until_ns, rng)
+        at, failed = self.strikes(targets, until_ns, rng)
         if not len(at):
-            return together([])
-        case, member, itself = _neighbourhoods(targets.groups(self.label), struck)
-        follows = itself | (rng.random(len(case)) < self.probability)
-        lag = np.where(itself, 0, Weibull(self.ns("lag")).draw(len(case), rng))
-        start = (at[case] + lag)[follows]
+            return combine_faults([])
+        failure, member, is_primary = _neighborhoods(targets.groups(self.label), failed)
+        follows = is_primary | (rng.random(len(failure)) < self.probability)
+        lag = np.where(is_primary, 0, Weibull(self.ns("lag")).draw(len(failure), rng))
+        start = (at[failure] + lag)[follows]
         duration = self.weibull("repair", "repair_shape").draw(len(start), rng)
-        found = fault_times(start, DOWN, member[follows], duration)
-        return found.take(found.start_ns < until_ns)
+        times = fault_times(start, DOWN, member[follows], duration)
+        return times.take(times.start_ns < until_ns)
 
     def strikes(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> tuple[Ints, Ints]:
         """Draw the primary failures. Return (time in ns, node row), each int64[A], by time."""
         nodes = np.concatenate([*targets.groups(self.label), np.zeros(0, dtype=np.int64)])
-        at = arrivals(len(nodes) / self.ns("mtbf"), until_ns, rng)
+        at = draw_poisson_times(len(nodes) / self.ns("mtbf"), until_ns, rng)
         return at, nodes[rng.integers(0, len(nodes), len(at))] if len(at) else nodes[:0]
 
 
@@ -273,8 +273,8 @@ class ListedFailures(Fault):
             rows = self._rows(self.events[number], targets)
             start = np.full(len(rows), at, dtype=np.int64)
             parts.append(fault_times(start, effect, rows, np.full(len(rows), duration, dtype=np.int64), value))
-        found = together(parts)
-        return found.take(found.start_ns < until_ns)
+        times = combine_faults(parts)
+        return times.take(times.start_ns < until_ns)
 
     def event(self, number: int) -> tuple[int, int, int, float]:
         """Validate ``events[number]`` and return (start in ns, duration in ns, effect code, amount)."""
@@ -301,7 +301,7 @@ class ListedFailures(Fault):
             raise InputError(f"{where}: 'late' (a delay) and 'slow' (a factor) need an amount; other effects take none")
         if effect == LATE:
             return duration_ns(event["amount"], f"{where}, amount")
-        return factor_of(event["amount"], f"{where}, amount") if effect == SLOW else 0.0
+        return check_factor(event["amount"], f"{where}, amount") if effect == SLOW else 0.0
 
     @staticmethod
     def _rows(event: Mapping[str, Any], targets: FaultTargets) -> Ints:
@@ -347,18 +347,18 @@ class FlappingHeartbeats(Fault):
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
-        which, start, length = renewals(
+        index, start, length = draw_renewals(
             len(rows), Weibull(self.ns("mtbf")), Weibull(self.ns("duration")), until_ns, rng
         )
         parts = []
         now, end = start.copy(), start + length
         while len(now):
             lost = np.minimum(Weibull(self.ns("lost")).draw(len(now), rng), end - now)
-            parts.append(fault_times(now, SILENT, rows[which], lost))
+            parts.append(fault_times(now, SILENT, rows[index], lost))
             now = now + lost + Weibull(self.ns("heard")).draw(len(now), rng)
-            on = now < np.minimum(end, until_ns)
-            now, end, which = now[on], end[on], which[on]
-        return together(parts)
+            ongoing = now < np.minimum(end, until_ns)
+            now, end, index = now[ongoing], end[ongoing], index[ongoing]
+        return combine_faults(parts)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -392,17 +392,17 @@ class SlowNodes(Fault):
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
-        which, start, duration = renewals(
+        index, start, duration = draw_renewals(
             len(rows), Weibull(self.ns("mtbf")), Weibull(self.ns("duration")), until_ns, rng
         )
-        return fault_times(start, SLOW, rows[which], duration, rng.uniform(*self._factors(), len(start)))
+        return fault_times(start, SLOW, rows[index], duration, rng.uniform(*self._factors(), len(start)))
 
     def _factors(self) -> tuple[float, float]:
-        given = self.factor
-        ends = tuple(given) if isinstance(given, Sequence) else (given, given)
+        factor = self.factor
+        ends = tuple(factor) if isinstance(factor, Sequence) else (factor, factor)
         if len(ends) != 2:
-            raise InputError(f"{self.where('factor')}: {given!r}; expected a factor or a (min, max) pair")
-        low, high = (factor_of(end, self.where("factor")) for end in ends)
+            raise InputError(f"{self.where('factor')}: {factor!r}; expected a factor or a (min, max) pair")
+        low, high = (check_factor(end, self.where("factor")) for end in ends)
         if low > high:
             raise InputError(f"{self.where('factor')}: minimum {low:g} is above maximum {high:g}")
         return low, high
@@ -437,11 +437,11 @@ class LostHeartbeats(Fault):
     nodes: Sequence[str] = ()
 
     def check(self) -> None:
-        chance_of(self.probability, self.where("probability")), self.ns("every")
+        check_probability_below_one(self.probability, self.where("probability")), self.ns("every")
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows, every = targets.rows(self.nodes), self.ns("every")
-        start = arrivals(_rate(self.probability, every) * len(rows), until_ns, rng)
+        start = draw_poisson_times(_rate(self.probability, every) * len(rows), until_ns, rng)
         node = rows[rng.integers(0, len(rows), len(start))] if len(rows) else start
         return fault_times(start, SILENT, node, np.full(len(start), every, dtype=np.int64))
 
@@ -508,7 +508,7 @@ class PodCrashes(Fault):
 
     def check(self) -> None:
         self.weibull("mtbf", "shape")
-        probability_of(self.share, self.where("share"))
+        check_probability(self.share, self.where("share"))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -533,7 +533,7 @@ class OomKills(Fault):
     ramp: Duration = "10m"
 
     def check(self) -> None:
-        factor_of(self.limit_factor, self.where("limit_factor"))
+        check_factor(self.limit_factor, self.where("limit_factor"))
         self.ns("ramp")
 
 
@@ -566,7 +566,7 @@ class PodHangs(Fault):
     def check(self) -> None:
         self.weibull("mtbf", "shape")
         self.ns("duration")
-        probability_of(self.share, self.where("share"))
+        check_probability(self.share, self.where("share"))
 
 
 KINDS: Final[dict[str, type[Fault]]] = {
@@ -578,24 +578,24 @@ KINDS: Final[dict[str, type[Fault]]] = {
 }  # fmt: skip
 
 
-def _of_groups(groups: Sequence[Ints], which: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
-    size = np.array([len(group) for group in groups], dtype=np.int64)[which] if len(groups) else which
-    rows = np.concatenate([*(groups[group] for group in which.tolist()), np.zeros(0, dtype=np.int64)])
+def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
+    size = np.array([len(group) for group in groups], dtype=np.int64)[index] if len(groups) else index
+    rows = np.concatenate([*(groups[group] for group in index.tolist()), np.zeros(0, dtype=np.int64)])
     return fault_times(np.repeat(start, size), effect, rows, np.repeat(duration, size))
 
 
-def _neighbourhoods(groups: Sequence[Ints], struck: Ints) -> tuple[Ints, Ints, Any]:
+def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, Any]:
     """Return (failure index, node, whether it is the primary) for each node in each failure's group."""
     nodes = np.concatenate(groups)
     size = np.array([len(group) for group in groups], dtype=np.int64)
     group_of, begin = np.repeat(np.arange(len(groups)), size), np.cumsum(size) - size
     by_row = np.argsort(nodes)
-    group = group_of[by_row[np.searchsorted(nodes[by_row], struck)]]
+    group = group_of[by_row[np.searchsorted(nodes[by_row], failed)]]
     count = size[group]
-    case = np.repeat(np.arange(len(struck)), count)
-    offset = np.arange(len(case)) - np.repeat(np.cumsum(count) - count, count)
-    member = nodes[begin[group][case] + offset]
-    return case, member, member == struck[case]
+    failure = np.repeat(np.arange(len(failed)), count)
+    offset = np.arange(len(failure)) - np.repeat(np.cumsum(count) - count, count)
+    member = nodes[begin[group][failure] + offset]
+    return failure, member, member == failed[failure]
 
 
 def _rate(probability: float, every_ns: int) -> float:

@@ -18,14 +18,14 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.health.detectors import FailureDetector, Suspicions, suspected
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, clustered, merged
+from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, merge_intervals, merged_index
 
 _PHASES: Final = 64
 # A node with more windows than this is evaluated in one piece, because each window has a fixed overhead.
-_PIECES: Final = 8
+_MAX_WINDOWS: Final = 8
 
 
-class _Pace(NamedTuple):
+class _Segment(NamedTuple):
     """From `start_ns` until the next segment, heartbeats at `first_ns` and every `interval_ns` (0 for none)."""
 
     start_ns: int
@@ -63,20 +63,20 @@ class Heartbeats:
             raise InputError(f"heartbeat phase out of range; expected 0 <= phase < {self.interval_ns:,} ns")
 
     @classmethod
-    def drawn(
+    def with_random_phases(
         cls, nodes: int, faults: FaultTimes, until_ns: int, rng: np.random.Generator, interval_ns: int = 10 * SECOND_NS
     ) -> Heartbeats:
         """Create heartbeats with random phases."""
         return cls(rng.integers(0, interval_ns, nodes), faults, until_ns, interval_ns)
 
-    def suspicions(self, detector: FailureDetector, *, everywhere: bool | None = None) -> Suspicions:
+    def suspicions(self, detector: FailureDetector, *, exhaustive: bool | None = None) -> Suspicions:
         """Return the intervals in which the detector suspects each node.
 
         exhaustive : evaluate every heartbeat of every node, which gives the same result in time proportional to their
                      number. By default, this is done only if the detector suspects healthy nodes.
         """
-        everywhere = not self.quiet(detector) if everywhere is None else everywhere
-        parts = self._of_all_nodes(detector) if everywhere else self._of_faulty_nodes(detector)
+        exhaustive = not self.trusts_healthy_nodes(detector) if exhaustive is None else exhaustive
+        parts = self._scan_all_nodes(detector) if exhaustive else self._scan_faulty_nodes(detector)
         found = list(parts)
         node = np.repeat([row for row, _, _ in found], [len(start) for _, start, _ in found]).astype(np.int64)
         none = np.zeros(0, dtype=np.int64)
@@ -91,59 +91,59 @@ class Heartbeats:
         faults = self.faults.take(np.flatnonzero(self.faults.node_row == node_row))
         return self._arrivals(node_row, faults, from_ns, self.until_ns if until_ns is None else until_ns)
 
-    def go_unnoticed(self, faults: FaultTimes, detector: FailureDetector) -> bool:
+    def cause_no_suspicion(self, faults: FaultTimes, detector: FailureDetector) -> bool:
         """Return True if a quick check proves that these faults, sorted by start, cause no suspicion.
 
         This holds for most added nodes, which only lose an occasional heartbeat.
         """
-        longest_ns, heard_ns = getattr(detector, "patience_ns", 0) - 2 * self.interval_ns, -1
-        spells = zip(faults.effect.tolist(), faults.start_ns.tolist(), faults.duration_ns.tolist(), strict=True)
-        for effect, start_ns, duration_ns in spells:
-            if effect != SILENT or duration_ns > longest_ns or start_ns <= heard_ns:
+        longest_ns, next_beat_ns = getattr(detector, "patience_ns", 0) - 2 * self.interval_ns, -1
+        intervals = zip(faults.effect.tolist(), faults.start_ns.tolist(), faults.duration_ns.tolist(), strict=True)
+        for effect, start_ns, duration_ns in intervals:
+            if effect != SILENT or duration_ns > longest_ns or start_ns <= next_beat_ns:
                 return False
-            heard_ns = start_ns + duration_ns + self.interval_ns
+            next_beat_ns = start_ns + duration_ns + self.interval_ns
         return longest_ns >= 0
 
     # -- Selecting the heartbeats to evaluate ----------------------------------------
 
-    def _of_all_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
+    def _scan_all_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
         by_node = dict(self._by_node())
         nothing = np.zeros(0, dtype=np.int64)
         for row in range(len(self.phase_ns)):
             faults = self.faults.take(by_node.get(row, nothing))
-            yield row, *self._between(detector, row, faults, -self._margin(detector), self.until_ns)
+            yield row, *self._suspicions_between(detector, row, faults, -self._margin(detector), self.until_ns)
 
-    def _of_faulty_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
-        margin, telling = self._margin(detector), self._telling(detector)
+    def _scan_faulty_nodes(self, detector: FailureDetector) -> Iterator[tuple[int, Ints, Ints]]:
+        margin, significant = self._margin(detector), self._significant_faults(detector)
         by_node, none = dict(self._by_node()), np.zeros(0, dtype=np.int64)
-        for row in sorted({*by_node, *self._newcomers()}):
-            mine = by_node.get(row, none)
-            asked = self.faults.take(mine[telling[mine]])
-            begin, end = asked.start_ns - margin, _over(asked) + margin
+        for row in sorted({*by_node, *self._added_nodes()}):
+            indices = by_node.get(row, none)
+            selected = self.faults.take(indices[significant[indices]])
+            begin, end = selected.start_ns - margin, _effect_end_ns(selected) + margin
             joined = self._joined(row)
             if joined >= 0 and getattr(detector, "patience_ns", 0) <= self.interval_ns:
                 # A detector may suspect a new node while it has little history.
                 begin, end = np.append(begin, joined), np.append(end, joined + margin)
             if not len(begin):
                 continue
-            faults = self.faults.take(mine)
-            _, starts, ends = merged(np.full(len(begin), row), begin, end)
-            if len(starts) > _PIECES:
-                yield row, *self._between(detector, row, faults, -margin, self.until_ns)
+            faults = self.faults.take(indices)
+            _, starts, ends = merge_intervals(np.full(len(begin), row), begin, end)
+            if len(starts) > _MAX_WINDOWS:
+                yield row, *self._suspicions_between(detector, row, faults, -margin, self.until_ns)
                 continue
             for start, end in zip(starts.tolist(), ends.tolist(), strict=True):
-                yield row, *self._between(detector, row, faults, start, end)
+                yield row, *self._suspicions_between(detector, row, faults, start, end)
 
-    def _telling(self, detector: FailureDetector) -> Mask:
+    def _significant_faults(self, detector: FailureDetector) -> Mask:
         """Return bool[F]: the faults that may cause a gap longer than the detector's `patience_ns`.
 
         Without slowdowns, every interval that lacks a heartbeat contains a fault. A gap is therefore no longer than a
         chain of faults less than one interval apart, plus one interval at each end.
         """
         faults, patience_ns = self.faults, getattr(detector, "patience_ns", 0)
-        case = faults.node_row, faults.start_ns - self.interval_ns, _over(faults)
-        _, first, last = merged(*case)
-        long = (last - first + self.interval_ns > patience_ns)[clustered(*case)]
+        spans = faults.node_row, faults.start_ns - self.interval_ns, _effect_end_ns(faults)
+        _, first, last = merge_intervals(*spans)
+        long = (last - first + self.interval_ns > patience_ns)[merged_index(*spans)]
         slow = np.isin(faults.node_row, faults.node_row[faults.effect == SLOW])
         return np.asarray(long | slow)
 
@@ -151,7 +151,7 @@ class Heartbeats:
         # Add two intervals to the detector's memory: the one that a fault cuts short, and the one that contains it.
         return (detector.memory + 2) * self.interval_ns
 
-    def _between(
+    def _suspicions_between(
         self, detector: FailureDetector, row: int, faults: FaultTimes, start_ns: int, end_ns: int
     ) -> tuple[Ints, Ints]:
         """Return a node's suspicions in a window at whose ends its heartbeats have long been regular."""
@@ -160,14 +160,14 @@ class Heartbeats:
         until_ns = int(arrivals[-1]) if ongoing else self.until_ns
         begin, end = suspected(detector, arrivals[:-1] if ongoing else arrivals, until_ns)
         # Discard the first deadlines, which lack the detector's real history, unless the node has just been added.
-        learns = start_ns > self._joined(row) or self._joined(row) < 0
-        known = begin >= max(0, start_ns + learns * detector.memory * self.interval_ns)
-        return begin[known], end[known]
+        warms_up = start_ns > self._joined(row) or self._joined(row) < 0
+        valid = begin >= max(0, start_ns + warms_up * detector.memory * self.interval_ns)
+        return begin[valid], end[valid]
 
     def _joined(self, row: int) -> int:
         return -1 if self.joined_ns is None else int(self.joined_ns[row])
 
-    def _newcomers(self) -> list[int]:
+    def _added_nodes(self) -> list[int]:
         return [] if self.joined_ns is None else np.flatnonzero(self.joined_ns >= 0).tolist()
 
     def _by_node(self) -> Iterator[tuple[int, Ints]]:
@@ -177,26 +177,26 @@ class Heartbeats:
         for row, begin, end in zip(rows.tolist(), first, np.append(first, len(order))[1:], strict=True):
             yield row, order[begin:end]
 
-    def quiet(self, detector: FailureDetector) -> bool:
+    def trusts_healthy_nodes(self, detector: FailureDetector) -> bool:
         """Return whether the detector, once warmed up, never suspects regular heartbeats at sampled phases."""
         beats = np.arange(2 * detector.memory + 3, dtype=np.int64) * self.interval_ns
         phases = np.arange(_PHASES) * self.interval_ns // _PHASES
-        shifted = (beats + phase + odd for phase in phases.tolist() for odd in (0, 1))
+        shifted = (beats + phase + offset for phase in phases.tolist() for offset in (0, 1))
         return not any(
-            (suspected(detector, some, int(some[-1]))[0] >= some[detector.memory]).any() for some in shifted
+            (suspected(detector, times, int(times[-1]))[0] >= times[detector.memory]).any() for times in shifted
         )
 
     # -- Arrival times -------------------------------------------------------------------
 
     def _arrivals(self, row: int, faults: FaultTimes, from_ns: int, until_ns: int) -> Ints:
-        found, joined = self._arrivals_of_beats(row, faults, from_ns, until_ns), self._joined(row)
-        heard = joined < max(from_ns, 0) or joined >= until_ns or joined in found[:1]
-        return found if heard else np.append(joined, found)
+        times, joined = self._arrivals_of_beats(row, faults, from_ns, until_ns), self._joined(row)
+        unchanged = joined < max(from_ns, 0) or joined >= until_ns or joined in times[:1]
+        return times if unchanged else np.append(joined, times)
 
     def _arrivals_of_beats(self, row: int, faults: FaultTimes, from_ns: int, until_ns: int) -> Ints:
-        sent = _sent(self._paces(row, faults), from_ns, until_ns)
+        sent = _send_times(self._segments(row, faults), from_ns, until_ns)
         silent = faults.only(SILENT)
-        _, start, end = merged(silent.node_row, silent.start_ns, silent.end_ns)
+        _, start, end = merge_intervals(silent.node_row, silent.start_ns, silent.end_ns)
         sent = sent[~_within(sent, start, end)]
         late = faults.only(LATE)
         if not len(late.start_ns):
@@ -210,28 +210,28 @@ class Heartbeats:
         arrived.sort()
         return arrived[arrived < self.until_ns]
 
-    def _paces(self, row: int, faults: FaultTimes) -> list[_Pace]:
+    def _segments(self, row: int, faults: FaultTimes) -> list[_Segment]:
         """Return the node's heartbeat schedule, with one segment per change of interval."""
         down, slow = faults.only(DOWN), faults.only(SLOW)
         edges = np.unique(np.concatenate([down.start_ns, down.end_ns, slow.start_ns, slow.end_ns]))
-        paces = [_Pace(0, int(self.phase_ns[row]), self.interval_ns)]
+        segments = [_Segment(0, int(self.phase_ns[row]), self.interval_ns)]
         joined = self._joined(row)
         if joined >= 0:
-            paces = [_Pace(0, joined, 0), _Pace(joined, joined, self._interval(joined, down, slow))]
+            segments = [_Segment(0, joined, 0), _Segment(joined, joined, self._interval(joined, down, slow))]
         for at_ns in edges[(edges < self.until_ns) & (edges > joined)].tolist():
             interval = self._interval(at_ns, down, slow)
-            last = paces[-1]
+            last = segments[-1]
             if interval == last.interval_ns:
                 continue
             if interval == 0:
-                paces.append(_Pace(at_ns, at_ns, 0))
+                segments.append(_Segment(at_ns, at_ns, 0))
             elif last.interval_ns == 0:
-                paces.append(_Pace(at_ns, at_ns, interval))
+                segments.append(_Segment(at_ns, at_ns, interval))
             else:
                 # Scale the time left until the next heartbeat to the new interval.
-                left = (last.first_ns - at_ns) % last.interval_ns if at_ns > last.first_ns else last.first_ns - at_ns
-                paces.append(_Pace(at_ns, at_ns + left * interval // last.interval_ns, interval))
-        return paces
+                rest_ns = (last.first_ns - at_ns) % last.interval_ns if at_ns > last.first_ns else last.first_ns - at_ns
+                segments.append(_Segment(at_ns, at_ns + rest_ns * interval // last.interval_ns, interval))
+        return segments
 
     def _interval(self, at_ns: int, down: FaultTimes, slow: FaultTimes) -> int:
         if ((down.start_ns <= at_ns) & (at_ns < down.end_ns)).any():
@@ -240,27 +240,27 @@ class Heartbeats:
         return int(self.interval_ns * factors.max()) if len(factors) else self.interval_ns
 
 
-def _over(faults: FaultTimes) -> Ints:
+def _effect_end_ns(faults: FaultTimes) -> Ints:
     """Return the time by which all heartbeats affected by each fault have arrived."""
     delay = np.where(faults.effect == LATE, faults.value, 0.0)
     return faults.end_ns + delay.astype(np.int64)
 
 
-def _sent(paces: list[_Pace], from_ns: int, until_ns: int) -> Ints:
+def _send_times(segments: list[_Segment], from_ns: int, until_ns: int) -> Ints:
     """Return the send times in [`from_ns`, `until_ns`). The first segment also extends before time 0."""
     parts = [np.zeros(0, dtype=np.int64)]
-    ends = [pace.start_ns for pace in paces[1:]] + [until_ns]
-    for number, (pace, end_ns) in enumerate(zip(paces, ends, strict=True)):
-        if pace.interval_ns and end_ns > from_ns:
-            skipped = -(-(from_ns - pace.first_ns) // pace.interval_ns)
-            first = pace.first_ns + (max(0, skipped) if number else skipped) * pace.interval_ns
-            parts.append(np.arange(first, min(end_ns, until_ns), pace.interval_ns, dtype=np.int64))
+    ends = [segment.start_ns for segment in segments[1:]] + [until_ns]
+    for number, (segment, end_ns) in enumerate(zip(segments, ends, strict=True)):
+        if segment.interval_ns and end_ns > from_ns:
+            skipped = -(-(from_ns - segment.first_ns) // segment.interval_ns)
+            first = segment.first_ns + (max(0, skipped) if number else skipped) * segment.interval_ns
+            parts.append(np.arange(first, min(end_ns, until_ns), segment.interval_ns, dtype=np.int64))
     return np.concatenate(parts)
 
 
-def _within(instants: Ints, start: Ints, end: Ints) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
+def _within(times: Ints, start: Ints, end: Ints) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
     """Return bool[K]: whether each time lies in one of these sorted, disjoint intervals."""
     if not len(start):
-        return np.zeros(len(instants), dtype=np.bool_)
-    at = np.searchsorted(start, instants, side="right") - 1
-    return (at >= 0) & (instants < end[at])
+        return np.zeros(len(times), dtype=np.bool_)
+    at = np.searchsorted(start, times, side="right") - 1
+    return (at >= 0) & (times < end[at])

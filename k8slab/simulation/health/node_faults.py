@@ -14,7 +14,7 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merged
+from k8slab.simulation.health.fault_times import DOWN, EFFECTS, LATE, SLOW, FaultTimes, merge_intervals
 from k8slab.simulation.workloads.kubelets import Kubelets
 
 Watcher = Callable[[Ints, npt.NDArray[np.float64], int], object]
@@ -38,34 +38,34 @@ class NodeFaults:
         self._kubelets = kubelets
         self._evictor = evictor
         self._slowed = slowed
-        self._down = [_spells(faults, DOWN)]
-        self._slow = [_spells(faults, SLOW)]
+        self._down = [_intervals(faults, DOWN)]
+        self._slow = [_intervals(faults, SLOW)]
         # Number of active outages per node.
-        self._holds: Counter[int] = Counter()
+        self._outages: Counter[int] = Counter()
         # Heap of (time, node, change in active outages). A change of 0 marks the start or end of a slowdown.
         self._changes: list[tuple[int, int, int]] = []
-        self._expect(faults)
+        self._schedule(faults)
 
     @property
     def down(self) -> tuple[Ints, Ints, Ints]:
         """(node, start, end) of all outages known so far, merged, and sorted by node and start."""
         node, start, end, _ = (np.concatenate(columns) for columns in zip(*self._down, strict=True))
-        return merged(node, start, end)
+        return merge_intervals(node, start, end)
 
     def add(self, faults: FaultTimes) -> None:
         """Add faults, none of which may start in the past."""
         if {DOWN, SLOW}.isdisjoint(faults.effect.tolist()):
             return
-        self._down.append(_spells(faults, DOWN))
-        self._slow.append(_spells(faults, SLOW))
-        self._expect(faults)
+        self._down.append(_intervals(faults, DOWN))
+        self._slow.append(_intervals(faults, SLOW))
+        self._schedule(faults)
 
-    def _expect(self, faults: FaultTimes) -> None:
-        mine = (faults.effect == DOWN) | ((faults.effect == SLOW) & (self._slowed is not None))
+    def _schedule(self, faults: FaultTimes) -> None:
+        relevant = (faults.effect == DOWN) | ((faults.effect == SLOW) & (self._slowed is not None))
         columns = faults.node_row, faults.start_ns, faults.end_ns, faults.effect == DOWN
-        for node, start_ns, end_ns, holds in zip(*(column[mine].tolist() for column in columns), strict=True):
-            heapq.heappush(self._changes, (start_ns, node, holds))
-            heapq.heappush(self._changes, (end_ns, node, -holds))
+        for node, start_ns, end_ns, delta in zip(*(column[relevant].tolist() for column in columns), strict=True):
+            heapq.heappush(self._changes, (start_ns, node, delta))
+            heapq.heappush(self._changes, (end_ns, node, -delta))
 
     def is_up(self, node_rows: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: whether each node is actually up, regardless of its reported state."""
@@ -78,24 +78,24 @@ class NodeFaults:
         due = []
         while self._changes and self._changes[0][0] <= now_ns:
             due.append(heapq.heappop(self._changes)[1:])
-        up, lost = self._count(due)
+        up, down = self._update_outages(due)
         self._resume(up, now_ns)
-        self._halt(lost, now_ns)
-        slowed = {row for row, more in due if not more}
+        self._halt(down, now_ns)
+        slowed = {row for row, delta in due if not delta}
         if slowed and self._slowed is not None:
             rows = np.array(sorted(slowed), dtype=np.int64)
             self._slowed(rows, self._factors(rows, now_ns), now_ns)
 
-    def _count(self, due: list[tuple[int, int]]) -> tuple[Ints, Ints]:
+    def _update_outages(self, due: list[tuple[int, int]]) -> tuple[Ints, Ints]:
         """Update the outage counts. Return the nodes that recovered and those that failed, each sorted."""
-        holds = self._holds
-        before = {row: holds[row] for row, _ in sorted(due)}
-        for row, more in due:
-            holds[row] += more
-        assert all(holds[row] >= 0 for row in before), f"negative outage count among nodes {[*before]}"
-        up = [row for row, held in before.items() if held and not holds[row]]
-        lost = [row for row, held in before.items() if holds[row] and not held]
-        return np.array(up, dtype=np.int64), np.array(lost, dtype=np.int64)
+        outages = self._outages
+        before = {row: outages[row] for row, _ in sorted(due)}
+        for row, delta in due:
+            outages[row] += delta
+        assert all(outages[row] >= 0 for row in before), f"negative outage count among nodes {[*before]}"
+        up = [row for row, count in before.items() if count and not outages[row]]
+        down = [row for row, count in before.items() if outages[row] and not count]
+        return np.array(up, dtype=np.int64), np.array(down, dtype=np.int64)
 
     def _resume(self, rows: Ints, now_ns: int) -> None:
         if len(rows):
@@ -111,15 +111,15 @@ class NodeFaults:
 
     def _factors(self, rows: Ints, now_ns: int) -> npt.NDArray[np.float64]:
         if len(self._slow) > 1:
-            self._slow = [_Spells(*(np.concatenate(columns) for columns in zip(*self._slow, strict=True)))]
+            self._slow = [_FaultIntervals(*(np.concatenate(columns) for columns in zip(*self._slow, strict=True)))]
         slow = self._slow[0]
-        on = (slow.start_ns <= now_ns) & (now_ns < slow.end_ns) & np.isin(slow.node_row, rows)
-        found = np.ones(len(rows))
-        np.maximum.at(found, np.searchsorted(rows, slow.node_row[on]), slow.value[on])
-        return found
+        active = (slow.start_ns <= now_ns) & (now_ns < slow.end_ns) & np.isin(slow.node_row, rows)
+        factors = np.ones(len(rows))
+        np.maximum.at(factors, np.searchsorted(rows, slow.node_row[active]), slow.value[active])
+        return factors
 
 
-class _Spells(NamedTuple):
+class _FaultIntervals(NamedTuple):
     """Fault intervals with the same effect."""
 
     node_row: Ints
@@ -128,9 +128,9 @@ class _Spells(NamedTuple):
     value: npt.NDArray[np.float64]
 
 
-def _spells(faults: FaultTimes, effect: int) -> _Spells:
-    found = faults.only(effect)
-    return _Spells(found.node_row, found.start_ns, found.end_ns, found.value)
+def _intervals(faults: FaultTimes, effect: int) -> _FaultIntervals:
+    selected = faults.only(effect)
+    return _FaultIntervals(selected.node_row, selected.start_ns, selected.end_ns, selected.value)
 
 
 def truth_rows(faults: Sequence[Fault], drawn: FaultTimes, until_ns: int) -> dict[str, object]:

@@ -11,7 +11,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector
-from k8slab.simulation.health.added_nodes import Beginning, Newcomer, drawing_for
+from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import NO_FAULTS, FaultTargets, FaultTimes
 from k8slab.simulation.health.faults import CorrelatedFailures
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 
-class NodeLives:
+class NodeTimelines:
     """The faults and heartbeats of all nodes so far.
 
     faults     : the enabled fault specifications
@@ -42,24 +42,24 @@ class NodeLives:
         detector: FailureDetector,
     ) -> None:
         self._world = world
-        self._on = tuple(faults)
-        self._first = heartbeats
+        self._enabled = tuple(faults)
+        self._initial = heartbeats
         self._detector = detector
         self._drawn = [drawn]
-        self._of_row: dict[int, list[FaultTimes]] = {}
+        self._by_node: dict[int, list[FaultTimes]] = {}
         self._joined: list[int] = []
-        self._everywhere = not heartbeats.quiet(detector)
-        self.opinions = SimulatedHeartbeats(
-            heartbeats.suspicions(detector, everywhere=self._everywhere), world.until_ns
+        self._exhaustive = not heartbeats.trusts_healthy_nodes(detector)
+        self.suspicion_feed = SimulatedHeartbeats(
+            heartbeats.suspicions(detector, exhaustive=self._exhaustive), world.until_ns
         )
         # Node row -> ((name, join time), faults) for nodes whose faults were drawn in advance.
-        self._foreseen: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
-        by_neighbours = any(isinstance(fault, CorrelatedFailures) for fault in faults)
-        self._is_foreseeable = not by_neighbours and heartbeats.go_unnoticed(NO_FAULTS, detector)
+        self._predrawn: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
+        correlated = any(isinstance(fault, CorrelatedFailures) for fault in faults)
+        self._can_predraw = not correlated and heartbeats.cause_no_suspicion(NO_FAULTS, detector)
         targets = targets_of(world)
-        self._draws = [
-            drawing_for(fault, Beginning(targets, drawn.take(drawn.source == k), world.until_ns, world.streams))
-            for k, fault in enumerate(self._on)
+        self._samplers = [
+            make_fault_sampler(fault, InitialFaults(targets, drawn.take(drawn.source == k), world.until_ns, world.streams))
+            for k, fault in enumerate(self._enabled)
         ]
 
     # -- Faults and heartbeats so far -------------------------------------------------------
@@ -67,7 +67,7 @@ class NodeLives:
     @property
     def any_faults(self) -> bool:
         """Whether any fault has been drawn so far, including those that have yet to start."""
-        return bool(self._on) and (len(self._drawn) > 1 or len(self._drawn[0].start_ns) > 0)
+        return bool(self._enabled) and (len(self._drawn) > 1 or len(self._drawn[0].start_ns) > 0)
 
     @property
     def faults(self) -> FaultTimes:
@@ -77,80 +77,80 @@ class NodeLives:
     @property
     def heartbeats(self) -> Heartbeats:
         """The heartbeats of all nodes so far."""
-        return self._beats(np.array(self._joined, dtype=np.int64), self.faults)
+        return self._build_heartbeats(np.array(self._joined, dtype=np.int64), self.faults)
 
-    def _beats(self, joined: Ints, faults: FaultTimes) -> Heartbeats:
-        first = self._first
+    def _build_heartbeats(self, joined: Ints, faults: FaultTimes) -> Heartbeats:
+        initial = self._initial
         if not len(joined):
-            return first
+            return initial
         none = np.zeros(len(joined), dtype=np.int64)
-        joined = np.concatenate([np.full(len(first.phase_ns), -1), joined])
-        return Heartbeats(np.append(first.phase_ns, none), faults, first.until_ns, first.interval_ns, joined)
+        joined = np.concatenate([np.full(len(initial.phase_ns), -1), joined])
+        return Heartbeats(np.append(initial.phase_ns, none), faults, initial.until_ns, initial.interval_ns, joined)
 
     # -- Added nodes ----------------------------------------------------------------------------
 
-    def foresee(self, row: int, name: str, labels: Mapping[str, str], at_ns: int) -> int:
+    def first_fault_ns(self, row: int, name: str, labels: Mapping[str, str], at_ns: int) -> int:
         """Return the start of the first fault of a node that would be added at `at_ns`, or NEVER.
 
         Returns `at_ns` if the faults depend on other nodes, or if the detector may suspect a healthy node.
         """
-        if not self._is_foreseeable:
+        if not self._can_predraw:
             return at_ns
         drawn = self._draw(row, name, at_ns, labels)
-        self._foreseen[row] = (name, at_ns), drawn
+        self._predrawn[row] = (name, at_ns), drawn
         return drawn.start_ns.item(0) if len(drawn.start_ns) else NEVER
 
     def join(self, node_rows: Ints, now_ns: int, node_faults: NodeFaults) -> None:
         """Draw the faults of added nodes, and pass them to the fault controller, event sink and detector."""
         self._joined += [now_ns] * len(node_rows)
-        known, there = len(self._first.phase_ns) + len(self._joined), node_rows.item(-1) + 1
-        assert known == there, f"the state has {there:,} nodes, but {known:,} were registered"
+        registered, node_count = len(self._initial.phase_ns) + len(self._joined), node_rows.item(-1) + 1
+        assert registered == node_count, f"the state has {node_count:,} nodes, but {registered:,} were registered"
         parts = [self._draw(row, self._world.state.node_name(row), now_ns) for row in node_rows.tolist()]
         drawn = parts[0] if len(parts) == 1 else _by_start(parts)
-        new, struck = set(node_rows.tolist()), set(drawn.node_row.tolist())
+        new, affected = set(node_rows.tolist()), set(drawn.node_row.tolist())
         if len(drawn.start_ns):
             self._drawn.append(drawn)
             node_faults.add(drawn)
-            self._world.sink.emit("faults", **truth_rows(self._on, drawn, self._world.until_ns))
-            for row in struck:
-                self._of_row.setdefault(row, []).append(drawn.take(drawn.node_row == row) if len(struck) > 1 else drawn)
-        if struck - new or not self._first.go_unnoticed(drawn, self._detector):
-            self._renew(np.array(sorted(new | struck), dtype=np.int64), now_ns)
+            self._world.sink.emit("faults", **truth_rows(self._enabled, drawn, self._world.until_ns))
+            for row in affected:
+                self._by_node.setdefault(row, []).append(drawn.take(drawn.node_row == row) if len(affected) > 1 else drawn)
+        if affected - new or not self._initial.cause_no_suspicion(drawn, self._detector):
+            self._recompute_suspicions(np.array(sorted(new | affected), dtype=np.int64), now_ns)
 
     def _draw(self, row: int, name: str, at_ns: int, labels: Mapping[str, str] | None = None) -> FaultTimes:
         """Return an added node's faults, by start. Pass `labels` if the node is not yet in the state."""
-        whose, drawn = self._foreseen.pop(row, (None, NO_FAULTS))
-        if whose == (name, at_ns) or not self._on:
+        key, drawn = self._predrawn.pop(row, (None, NO_FAULTS))
+        if key == (name, at_ns) or not self._enabled:
             return drawn
         labels = self._world.state.node_labels(row) if labels is None else labels
-        node, found = Newcomer(row, name, labels, at_ns, partial(self._neighbours, row)), []
-        for k, draw in enumerate(self._draws):
+        node, parts = AddedNode(row, name, labels, at_ns, partial(self._neighbors, row)), []
+        for k, draw in enumerate(self._samplers):
             times = draw(node)
             if len(times.start_ns):
-                found.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
-        return _by_start(found)
+                parts.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
+        return _by_start(parts)
 
-    def _neighbours(self, row: int, label: str) -> list[tuple[int, str]]:
+    def _neighbors(self, row: int, label: str) -> list[tuple[int, str]]:
         columns = self._world.state.node_columns()
         codes = columns.labels[label].codes
-        there = np.flatnonzero(columns.alive & (codes == codes[row]))
-        return [(other, columns.names[other]) for other in there.tolist() if other != row]
+        members = np.flatnonzero(columns.alive & (codes == codes[row]))
+        return [(other, columns.names[other]) for other in members.tolist() if other != row]
 
-    def _renew(self, rows: Ints, now_ns: int) -> None:
+    def _recompute_suspicions(self, rows: Ints, now_ns: int) -> None:
         """Recompute the detector's suspicions for these nodes only."""
-        first = self._first
-        known = len(first.phase_ns)
-        old = rows < known
-        parts = [part for row in rows.tolist() for part in self._of_row.get(row, ())]
+        initial = self._initial
+        initial_count = len(initial.phase_ns)
+        old = rows < initial_count
+        parts = [part for row in rows.tolist() for part in self._by_node.get(row, ())]
         if old.any():
             parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[old])))
         faults = _by_start(parts)
-        place = np.searchsorted(rows, faults.node_row)
-        joined = np.array([-1 if row < known else self._joined[row - known] for row in rows.tolist()], dtype=np.int64)
-        phase = np.where(old, first.phase_ns[np.where(old, rows, 0)], 0) if known else np.zeros_like(rows)
-        beats = Heartbeats(phase, faults._replace(node_row=place), first.until_ns, first.interval_ns, joined)
-        found = beats.suspicions(self._detector, everywhere=self._everywhere)
-        self.opinions.renew(rows, found._replace(node_rows=rows[found.node_rows]), now_ns)
+        index = np.searchsorted(rows, faults.node_row)
+        joined = np.array([-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64)
+        phase = np.where(old, initial.phase_ns[np.where(old, rows, 0)], 0) if initial_count else np.zeros_like(rows)
+        beats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
+        suspicions = beats.suspicions(self._detector, exhaustive=self._exhaustive)
+        self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
 
 
 def targets_of(world: World) -> FaultTargets:
@@ -162,10 +162,10 @@ def targets_of(world: World) -> FaultTargets:
 def removed_ns(world: World) -> Ints:
     """Return int64[N]: when each node was removed, or NEVER."""
     journal = world.state.journal.columns()
-    gone = journal["verb"] == VERBS.index("NODE_REMOVED")
-    found = np.full(world.state.node_count, NEVER)
-    found[journal["node_row"][gone]] = journal["time_ns"][gone]
-    return found
+    removed = journal["verb"] == VERBS.index("NODE_REMOVED")
+    times = np.full(world.state.node_count, NEVER)
+    times[journal["node_row"][removed]] = journal["time_ns"][removed]
+    return times
 
 
 def _by_start(parts: Sequence[FaultTimes]) -> FaultTimes:

@@ -18,25 +18,25 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import MEMORY
-from k8slab.simulation.workloads.kubelets import Starts, Strike
+from k8slab.simulation.workloads.kubelets import ContainerStarts, PredictedFault
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state import ClusterState
 from k8slab.state.tables import Column
 
-Ends = Callable[[Ints, str, int, int], object]
+FaultHandler = Callable[[Ints, str, int, int], object]
 
 
-def uniform(seed: int, marks: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
+def uniform(seed: int, keys: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
     """Return float64[n] in (0, 1), where each value depends only on the seed, the pod's key and the attempt.
 
     With keys from `PodKeys`, a pod's draws are independent of the other events of a run and of their order.
     """
-    drawn = np.empty(len(marks))
-    kernels.keyed_random.uniform(np.uint64(seed), marks, attempts, drawn)
+    drawn = np.empty(len(keys))
+    kernels.keyed_random.uniform(np.uint64(seed), keys, attempts, drawn)
     return drawn
 
 
-class PodMarks:
+class PodKeys:
     """Stable random-stream keys for pods. Unlike row numbers, they do not depend on other workloads' pods.
 
     A workload's pod is keyed by the workload and its creation index, because pod names can be reused. A bare pod is
@@ -48,29 +48,29 @@ class PodMarks:
     def __init__(self, state: ClusterState, workloads: Callable[[], tuple[str, ...]]) -> None:
         self._state = state
         self._workloads = workloads
-        self._marks = Column(np.int64)
-        self._made: Counter[int] = Counter()
+        self._keys = Column(np.int64)
+        self._created: Counter[int] = Counter()
 
     def __call__(self, pod_rows: Ints) -> Ints:
         """Return the keys of these pods, as int64[n]."""
-        if len(self._marks.view) < self._state.pod_count:
-            new = np.arange(len(self._marks.view), self._state.pod_count)
-            self._marks.extend(len(new), self._of(new))
-        return np.asarray(self._marks.view[pod_rows])
+        if len(self._keys.view) < self._state.pod_count:
+            new = np.arange(len(self._keys.view), self._state.pod_count)
+            self._keys.extend(len(new), self._assign_keys(new))
+        return np.asarray(self._keys.view[pod_rows])
 
-    def _of(self, new: Ints) -> Ints:
-        marks, owners = np.empty(len(new), dtype=np.int64), self._state.pod_owner[new]
+    def _assign_keys(self, new: Ints) -> Ints:
+        keys, owners = np.empty(len(new), dtype=np.int64), self._state.pod_owner[new]
         for owner in set(owners.tolist()):
-            mine = np.flatnonzero(owners == owner)
+            owned = np.flatnonzero(owners == owner)
             if owner < 0:
                 named = compress(islice(self._state.pod_names, int(new[0]), None), (owners < 0).tolist())
-                marks[mine] = [crc32(name.encode()) for name in named]
+                keys[owned] = [crc32(name.encode()) for name in named]
             else:
                 # Offset to keep these keys apart from bare pods', and from other workloads' for the first billion pods.
-                first = (crc32(self._workloads()[owner].encode()) + 1 << 30) + self._made[owner]
-                marks[mine] = first + np.arange(len(mine))
-                self._made[owner] += len(mine)
-        return marks
+                first = (crc32(self._workloads()[owner].encode()) + 1 << 30) + self._created[owner]
+                keys[owned] = first + np.arange(len(owned))
+                self._created[owner] += len(owned)
+        return keys
 
 
 class ContainerFaults:
@@ -90,9 +90,9 @@ class ContainerFaults:
         name: str,
         state: ClusterStatePort,
         after: Callable[[Ints, Ints], Ints],
-        ends: Ends,
+        on_fault: FaultHandler,
         *,
-        early: bool,
+        fixed: bool,
         reason: str,
         exit_code: int,
         down: Callable[[npt.NDArray[np.int32]], npt.NDArray[np.bool_]],
@@ -100,43 +100,43 @@ class ContainerFaults:
         self.name = name
         self._state = state
         self._after = after
-        self._early = early
-        self._ends = ends
+        self._fixed = fixed
+        self._on_fault = on_fault
         self._reason = reason
         self._exit_code = exit_code
         self._down = down
-        self._heap: list[Strike] = []
+        self._heap: list[PredictedFault] = []
         # Most pods start only once, so draw first starts in bulk and restarts on demand.
-        self._first = Column(np.int64)
+        self._first_start_delays = Column(np.int64)
 
-    def started(self, starts: Starts) -> None:
+    def started(self, starts: ContainerStarts) -> None:
         """Schedule the faults of containers that have started."""
-        for strike in self.foresee(starts):
-            heapq.heappush(self._heap, strike)
+        for fault in self.foresee(starts):
+            heapq.heappush(self._heap, fault)
 
-    def foresee(self, starts: Starts) -> list[Strike]:
+    def foresee(self, starts: ContainerStarts) -> list[PredictedFault]:
         """Return (fault time, pod row, start time) for the containers that fail before they finish."""
-        known, count = len(self._first.view), self._state.pod_count
+        known, count = len(self._first_start_delays.view), self._state.pod_count
         if known < count:
             new = np.arange(known, count)
-            self._first.extend(len(new), self._after(new, np.zeros(len(new), dtype=np.int64)))
-        rows, start_ns, end_ns, again, before = starts
-        if len(again):
-            after = self._first.view[rows]
-            after[again] = self._after(rows[again], before)
-            places = (after < end_ns - start_ns).nonzero()[0]
-            if not len(places):
+            self._first_start_delays.extend(len(new), self._after(new, np.zeros(len(new), dtype=np.int64)))
+        rows, start_ns, end_ns, restarted, attempts = starts
+        if len(restarted):
+            after = self._first_start_delays.view[rows]
+            after[restarted] = self._after(rows[restarted], attempts)
+            indices = (after < end_ns - start_ns).nonzero()[0]
+            if not len(indices):
                 return []
-            after = after[places]
+            after = after[indices]
         else:
-            places = np.empty(len(rows), dtype=np.int64)
-            count = kernels.keyed_random.struck(self._first.view, rows, start_ns, end_ns, places)
+            indices = np.empty(len(rows), dtype=np.int64)
+            count = kernels.keyed_random.find_faulted(self._first_start_delays.view, rows, start_ns, end_ns, indices)
             if not count:
                 return []
-            places = places[:count]
-            after = self._first.view[rows[places]]
+            indices = indices[:count]
+            after = self._first_start_delays.view[rows[indices]]
         return list(
-            zip((start_ns[places] + after).tolist(), rows[places].tolist(), start_ns[places].tolist(), strict=True)
+            zip((start_ns[indices] + after).tolist(), rows[indices].tolist(), start_ns[indices].tolist(), strict=True)
         )
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -147,33 +147,33 @@ class ContainerFaults:
         while self._heap and self._heap[0][0] <= now_ns:
             _, row, start = heapq.heappop(self._heap)
             due.append((row, start))
-        rows = np.array(sorted(row for row, start in due if self._runs_since(row, start)), dtype=np.int64)
+        rows = np.array(sorted(row for row, start in due if self._is_same_container(row, start)), dtype=np.int64)
         rows = rows[~self._down(self._state.pod_node[rows])] if len(rows) else rows
-        if len(rows) and not self._early:
-            rows = self._still(rows, now_ns)
+        if len(rows) and not self._fixed:
+            rows = self._still_due(rows, now_ns)
         if len(rows):
-            self._ends(rows, self._reason, self._exit_code, now_ns)
+            self._on_fault(rows, self._reason, self._exit_code, now_ns)
         # Drop stale entries, so that a container that is gone does not end a fast-forward interval.
-        while self._heap and not self._runs_since(*self._heap[0][1:]):
+        while self._heap and not self._is_same_container(*self._heap[0][1:]):
             heapq.heappop(self._heap)
 
-    def _still(self, rows: Ints, now_ns: int) -> Ints:
+    def _still_due(self, rows: Ints, now_ns: int) -> Ints:
         """Return the pods whose fault is still due. Postpone or cancel it for those resized since."""
         start_ns = self._state.pod_runs_ns[rows]
         after = self._after(rows, self._state.pod_restarts[rows].astype(np.int64))
         later = after > now_ns - start_ns
-        for place in np.flatnonzero(later & (after < NEVER)).tolist():
-            start = int(start_ns[place])
-            heapq.heappush(self._heap, (start + int(after[place]), int(rows[place]), start))
+        for index in np.flatnonzero(later & (after < NEVER)).tolist():
+            start = int(start_ns[index])
+            heapq.heappush(self._heap, (start + int(after[index]), int(rows[index]), start))
         return rows[~later]
 
-    def _runs_since(self, row: int, start_ns: int) -> bool:
+    def _is_same_container(self, row: int, start_ns: int) -> bool:
         """Return whether the pod still runs the container that started at `start_ns`."""
         state = self._state
         return bool(state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns)
 
 
-class MostlyIdleFaults(ContainerFaults):
+class SkippableContainerFaults(ContainerFaults):
     """Container faults that usually have no effect and only need to be recorded.
 
     has_effect : pod row -> whether a fault of this pod affects the run
@@ -185,65 +185,65 @@ class MostlyIdleFaults(ContainerFaults):
         name: str,
         state: ClusterStatePort,
         after: Callable[[Ints, Ints], Ints],
-        ends: Ends,
+        on_fault: FaultHandler,
         *,
-        early: bool,
+        fixed: bool,
         reason: str,
         exit_code: int,
         down: Callable[[npt.NDArray[np.int32]], npt.NDArray[np.bool_]],
-        concerns: Callable[[int], bool],
-        tell: Callable[[Ints, Ints, int], object],
+        has_effect: Callable[[int], bool],
+        emit: Callable[[Ints, Ints, int], object],
     ) -> None:
-        super().__init__(name, state, after, ends, early=early, reason=reason, exit_code=exit_code, down=down)
-        self._concerns = concerns
-        self._tell = tell
+        super().__init__(name, state, after, on_fault, fixed=fixed, reason=reason, exit_code=exit_code, down=down)
+        self._has_effect = has_effect
+        self._emit = emit
         # Faults without effect from the last lookahead, in order, each with its node, or -1 if it is not to be
         # recorded.
-        self._idle: list[tuple[Strike, int]] = []
+        self._skipped: list[tuple[PredictedFault, int]] = []
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        self._idle = []
+        self._skipped = []
         while self._heap and self._heap[0][0] < before_ns:
-            at_ns, row, start_ns = strike = self._heap[0]
+            at_ns, row, start_ns = fault = self._heap[0]
             nodes = self._state.pod_node[row : row + 1]
-            strikes = self._runs_since(row, start_ns) and not self._down(nodes)[0]
-            if strikes and self._concerns(row):
+            fails = self._is_same_container(row, start_ns) and not self._down(nodes)[0]
+            if fails and self._has_effect(row):
                 return at_ns
             heapq.heappop(self._heap)
-            self._idle.append((strike, int(nodes[0]) if strikes else -1))
+            self._skipped.append((fault, int(nodes[0]) if fails else -1))
         return before_ns
 
-    def go_back(self, to_ns: int) -> None:
-        for strike, node in self._idle:
-            at_ns, row, _ = strike
+    def roll_back(self, to_ns: int) -> None:
+        for fault, node in self._skipped:
+            at_ns, row, _ = fault
             if at_ns >= to_ns:
-                heapq.heappush(self._heap, strike)
+                heapq.heappush(self._heap, fault)
             elif node >= 0:
-                self._tell(np.array([row]), np.array([node]), at_ns)
-        self._idle = []
+                self._emit(np.array([row]), np.array([node]), at_ns)
+        self._skipped = []
 
 
 class CrashTimes:
     """Weibull-distributed times from container start to crash, for a fraction of the pods."""
 
-    def __init__(self, marks: PodMarks, seed: int, mean_ns: int, shape: float, share: float) -> None:
-        self._marks = marks
+    def __init__(self, keys: PodKeys, seed: int, mean_ns: int, shape: float, share: float) -> None:
+        self._keys = keys
         self._seed = seed
         self._share = share
         self._scale = mean_ns if shape == 0 else mean_ns / gamma(1 + 1 / shape)
         self._power = 0.0 if shape == 0 else 1 / shape
 
     def __call__(self, pod_rows: Ints, attempts: Ints) -> Ints:
-        marks = self._marks(pod_rows)
-        drawn = self._scale * (-np.log(uniform(self._seed, marks, attempts))) ** self._power
-        strikes = drawn <= 2.0**61
+        keys = self._keys(pod_rows)
+        drawn = self._scale * (-np.log(uniform(self._seed, keys, attempts))) ** self._power
+        fails = drawn <= 2.0**61
         if self._share < 1:
             # A separate draw decides whether a pod is affected. Attempt -1 cannot collide with a real attempt.
-            strikes &= uniform(self._seed, marks, np.full(len(marks), -1)) < self._share
-        if np.count_nonzero(strikes) == len(strikes):
+            fails &= uniform(self._seed, keys, np.full(len(keys), -1)) < self._share
+        if np.count_nonzero(fails) == len(fails):
             return np.asarray(np.maximum(drawn.astype(np.int64), 1))
-        after = np.maximum(np.where(strikes, drawn, 0), 1).astype(np.int64)
-        return np.where(strikes, after, NEVER)
+        after = np.maximum(np.where(fails, drawn, 0), 1).astype(np.int64)
+        return np.where(fails, after, NEVER)
 
 
 class OomTimes:

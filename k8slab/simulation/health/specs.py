@@ -18,7 +18,7 @@ from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.disruption.budgets import IntOrPercent, budget_said
+from k8slab.domain.disruption.budgets import IntOrPercent, parse_budget_spec
 from k8slab.domain.health.detectors import FailureDetector, LeaseMonitor
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.health.node_lifecycle.zones import UNHEALTHY_ZONE_THRESHOLD, EvictionRates
@@ -26,23 +26,23 @@ from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.pod_spec import Requirement
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.disruption.drains import Drain, Drains
-from k8slab.simulation.disruption.evictor import budgets_of, evicting, staying_pods
+from k8slab.simulation.disruption.evictor import budgets_of, ensure_evictor, node_bound_pods
 from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.fault_times import SLOW, FaultTimes, together
+from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs, SlowNodes
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
-from k8slab.simulation.health.node_timelines import NodeLives, targets_of
+from k8slab.simulation.health.node_timelines import NodeTimelines, targets_of
 from k8slab.simulation.health.pod_faults import (
     ContainerFaults,
     CrashTimes,
-    MostlyIdleFaults,
     OomTimes,
-    PodMarks,
+    PodKeys,
+    SkippableContainerFaults,
     seed_of,
 )
 from k8slab.simulation.runtime.world import JoinWatcher, World
-from k8slab.simulation.workloads.kubelets import Starts
+from k8slab.simulation.workloads.kubelets import ContainerStarts
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class DisruptionBudget:
             The validated spec and its pod selector.
         """
         try:
-            spec = budget_said(self.min_available, self.max_unavailable, self.unhealthy_pod_eviction_policy)
+            spec = parse_budget_spec(self.min_available, self.max_unavailable, self.unhealthy_pod_eviction_policy)
         except InputError as error:
             raise InputError(f"budget {self.name!r}: {error}") from None
         labels = sorted((self.labels or {}).items())
@@ -180,9 +180,9 @@ class Health:
         if not (isinstance(self.unhealthy_zone_threshold, Real) and 0 <= self.unhealthy_zone_threshold <= 1):
             raise InputError(f"health, unhealthy_zone_threshold={self.unhealthy_zone_threshold!r}; expected 0 to 1")
         for kind, key in ((DisruptionBudget, "budgets"), (Drain, "drains")):
-            odd = [one for one in getattr(self, key) if not isinstance(one, kind)]
-            if odd:
-                raise InputError(f"health, {key}: {odd[0]!r} is not a {kind.__name__}")
+            invalid = [item for item in getattr(self, key) if not isinstance(item, kind)]
+            if invalid:
+                raise InputError(f"health, {key}: {invalid[0]!r} is not a {kind.__name__}")
         if self.move_after is not None and self.move_after < 0:
             raise InputError(f"health, move_after={self.move_after!r}; expected a number of restarts, 0 or more")
 
@@ -190,36 +190,36 @@ class Health:
 def build_health(world: World, faults: Sequence[Fault] = (), health: Health | None = None) -> None:
     """Add faults and all health controllers to a run.
 
-    Stores "lives" (`NodeLives`), "node_faults", "evictor" and "health" (the settings) in `world.parts`. Raises
+    Stores "lives" (`NodeTimelines`), "node_faults", "evictor" and "health" (the settings) in `world.parts`. Raises
     InputError if two faults have the same name, and UnknownName if a fault names an unknown node or label.
     """
     settings = health if health is not None else Health()
-    on = [fault for fault in faults if fault.enabled]
-    for fault in on:
-        if sum(other.name == fault.name for other in on) > 1:
+    enabled = [fault for fault in faults if fault.enabled]
+    for fault in enabled:
+        if sum(other.name == fault.name for other in enabled) > 1:
             raise InputError(f"two faults are named {fault.name!r}; expected unique names")
-    drawn = _drawn(world, on)
+    drawn = _draw_faults(world, enabled)
     heartbeat_ns = duration_ns(settings.heartbeat)
-    heartbeats = Heartbeats.drawn(
+    heartbeats = Heartbeats.with_random_phases(
         world.state.node_count, drawn, world.until_ns, world.streams.generator("heartbeats"), heartbeat_ns
     )
-    lives = NodeLives(world, on, drawn, heartbeats, settings.detector)
-    slow = bool((drawn.effect == SLOW).any()) or any(isinstance(fault, SlowNodes) for fault in on)
-    loops = _Loops(world, settings, drawn, lives, slow=slow)
-    loops.break_pods(on)
+    timelines = NodeTimelines(world, enabled, drawn, heartbeats, settings.detector)
+    slow = bool((drawn.effect == SLOW).any()) or any(isinstance(fault, SlowNodes) for fault in enabled)
+    controllers = _HealthControllers(world, settings, drawn, timelines, slow=slow)
+    controllers.add_pod_faults(enabled)
     if len(drawn.start_ns):
-        world.sink.emit("faults", **truth_rows(on, drawn, world.until_ns))
-    world.on_join.append(JoinWatcher(lambda rows, at_ns: lives.join(rows, at_ns, loops.node_faults), lives.foresee))
-    world.parts.update(lives=lives, node_faults=loops.node_faults, evictor=loops.evictor, health=settings)
+        world.sink.emit("faults", **truth_rows(enabled, drawn, world.until_ns))
+    world.on_join.append(JoinWatcher(lambda rows, at_ns: timelines.join(rows, at_ns, controllers.node_faults), timelines.first_fault_ns))
+    world.parts.update(lives=timelines, node_faults=controllers.node_faults, evictor=controllers.evictor, health=settings)
 
 
 def build_preemption(world: World) -> None:
     """Enable preemption in a run without faults, if its policy supports it."""
     if world.policy.post_filter is not None:
-        _let_preempt(world, *evicting(world))
+        _enable_preemption(world, *ensure_evictor(world))
 
 
-def _let_preempt(world: World, evictor: Evictor, budgets: DisruptionBudgets) -> None:
+def _enable_preemption(world: World, evictor: Evictor, budgets: DisruptionBudgets) -> None:
     preemptor = Preemptor(
         world.state, world.policy, evictor, budgets, world.sink, seed=world.streams.seed,
         namespace_of=lambda name: world.workloads.spec(world.workloads.owner(name)).namespace, compiled=True,
@@ -227,17 +227,17 @@ def _let_preempt(world: World, evictor: Evictor, budgets: DisruptionBudgets) -> 
     world.scheduler.preempt, world.scheduler.may_ever_help = preemptor.preempt, preemptor.may_ever_help
 
 
-def _drawn(world: World, faults: Sequence[Fault]) -> FaultTimes:
+def _draw_faults(world: World, faults: Sequence[Fault]) -> FaultTimes:
     targets = targets_of(world)
-    return together(
+    return combine_faults(
         [fault.draw(targets, world.until_ns, world.streams.generator(f"faults/{fault.name}")) for fault in faults]
     )
 
 
-class _Loops:
+class _HealthControllers:
     """Builds and connects the health controllers of one run."""
 
-    def __init__(self, world: World, settings: Health, drawn: FaultTimes, lives: NodeLives, *, slow: bool) -> None:
+    def __init__(self, world: World, settings: Health, drawn: FaultTimes, timelines: NodeTimelines, *, slow: bool) -> None:
         self._world = world
         state, sink = world.state, world.sink
         budgets = budgets_of(world, [budget.budget() for budget in settings.budgets])
@@ -249,8 +249,8 @@ class _Loops:
             state, sink, policy_of=self._policies, move_after=settings.move_after, move=self.evictor.delete,
             restarted=lambda rows: monitor.restarted(rows),
         )  # fmt: skip
-        self._answers_after: dict[int, int] = {}
-        self._probes = self._known_probes(settings.probes)
+        self._startup_ns: dict[int, int] = {}
+        self._probes = self._register_probes(settings.probes)
         self.prober = PodProber(
             state, sink, self.restarts, self._probes_of, self._startup_of,
             lambda rows, ready_ns: monitor.report(rows, ready_ns), world.kubelets.down,
@@ -267,82 +267,82 @@ class _Loops:
         )  # fmt: skip
         monitor = NodeHealthMonitor(
             state,
-            lives.opinions,
+            timelines.suspicion_feed,
             sink,
             detector=type(settings.detector).__name__,
             cordoned=self._cordoned,
             watchers=(lambda row, suspected, now_ns: lifecycle.changed(row, now_ns),),
             truth=self.node_faults.is_up,
         )
-        _let_preempt(world, self.evictor, budgets)
-        loops: list[Any] = [self.node_faults, self.prober, monitor, lifecycle, self.evictor]
+        _enable_preemption(world, self.evictor, budgets)
+        controllers: list[Any] = [self.node_faults, self.prober, monitor, lifecycle, self.evictor]
         if settings.drains:
-            loops.append(Drains(settings.drains, self.evictor, state))
-        for loop in loops:
-            world.calendar.add(loop)
+            controllers.append(Drains(settings.drains, self.evictor, state))
+        for controller in controllers:
+            world.calendar.add(controller)
         if slow:
             # Only pods of workloads have probes.
             world.kubelets.on_start(self._started, lambda starts: [])
 
-    def break_pods(self, faults: Sequence[Fault]) -> None:
+    def add_pod_faults(self, faults: Sequence[Fault]) -> None:
         """Add the controllers that crash, hang or OOM-kill containers."""
         world = self._world
-        marks = PodMarks(world.state, lambda: world.workloads.names)
+        keys = PodKeys(world.state, lambda: world.workloads.names)
         for fault in faults:
             sequence = world.streams.sequence(f"faults/{fault.name}")
             if isinstance(fault, PodCrashes | PodHangs):
-                crash = CrashTimes(marks, seed_of(sequence), fault.ns("mtbf"), fault.shape, fault.share)
+                crash = CrashTimes(keys, seed_of(sequence), fault.ns("mtbf"), fault.shape, fault.share)
                 if isinstance(fault, PodHangs):
-                    loop: ContainerFaults = self._hangs(fault, crash)
+                    controller: ContainerFaults = self._hang_controller(fault, crash)
                 else:
-                    loop = self._ends(fault, crash, "Error", fault.exit_code)
+                    controller = self._exit_controller(fault, crash, "Error", fault.exit_code)
             elif isinstance(fault, OomKills):
                 oom = OomTimes(world.usage, world.state, fault.limit_factor, fault.ns("ramp"))
-                loop = self._ends(fault, oom, "OOMKilled", 137)
+                controller = self._exit_controller(fault, oom, "OOMKilled", 137)
             else:
                 continue
-            world.calendar.add(loop)
-            world.kubelets.on_start(loop.started, loop.foresee)
+            world.calendar.add(controller)
+            world.kubelets.on_start(controller.started, controller.foresee)
 
-    def restarts_exited(self, rows: Ints, reason: str, exit_code: int, now_ns: int) -> None:
+    def on_container_exit(self, rows: Ints, reason: str, exit_code: int, now_ns: int) -> None:
         """Record a fault for these containers and handle their exit."""
-        self._truth(rows, self._nodes(rows), reason, now_ns, now_ns)
+        self._emit_fault(rows, self._nodes(rows), reason, now_ns, now_ns)
         self.restarts.exited(rows, reason, now_ns, exit_code)
 
-    def _hangs(self, fault: PodHangs, when: CrashTimes) -> MostlyIdleFaults:
+    def _hang_controller(self, fault: PodHangs, delays: CrashTimes) -> SkippableContainerFaults:
         """Return the controller for a hang fault, which only probes can detect."""
         duration_ns, until_ns = fault.ns("duration"), self._world.until_ns
 
-        def tell(rows: Ints, nodes: Ints, now_ns: int) -> None:
-            self._truth(rows, nodes, "hang", now_ns, min(now_ns + duration_ns, until_ns))
+        def emit(rows: Ints, nodes: Ints, now_ns: int) -> None:
+            self._emit_fault(rows, nodes, "hang", now_ns, min(now_ns + duration_ns, until_ns))
 
         def hang(rows: Ints, reason: str, exit_code: int, now_ns: int) -> None:
-            tell(rows, self._nodes(rows), now_ns)
+            emit(rows, self._nodes(rows), now_ns)
             self.prober.fall_ill(rows, now_ns, now_ns + duration_ns)
 
-        return MostlyIdleFaults(
-            fault.name, self._world.state, when, hang, early=True, reason="hang", exit_code=0,
-            down=self._world.kubelets.down, concerns=lambda row: self._probes_of(row) is not None, tell=tell,
+        return SkippableContainerFaults(
+            fault.name, self._world.state, delays, hang, fixed=True, reason="hang", exit_code=0,
+            down=self._world.kubelets.down, has_effect=lambda row: self._probes_of(row) is not None, emit=emit,
         )  # fmt: skip
 
-    def _ends(self, fault: Fault, when: CrashTimes | OomTimes, reason: str, exit_code: int) -> ContainerFaults:
+    def _exit_controller(self, fault: Fault, delays: CrashTimes | OomTimes, reason: str, exit_code: int) -> ContainerFaults:
         return ContainerFaults(
-            fault.name, self._world.state, when, self.restarts_exited, early=isinstance(when, CrashTimes),
+            fault.name, self._world.state, delays, self.on_container_exit, fixed=isinstance(delays, CrashTimes),
             reason=reason, exit_code=exit_code, down=self._world.kubelets.down,
         )  # fmt: skip
 
     def _nodes(self, rows: Ints) -> Ints:
         return self._world.state.pod_node[rows].astype(np.int64)
 
-    def _truth(self, rows: Ints, nodes: Ints, what: str, start_ns: int, end_ns: int) -> None:
+    def _emit_fault(self, rows: Ints, nodes: Ints, fault_name: str, start_ns: int, end_ns: int) -> None:
         self._world.sink.emit(
-            "faults", start_ns=start_ns, end_ns=end_ns, fault=what, node_row=nodes, pod_row=rows, detail=""
+            "faults", start_ns=start_ns, end_ns=end_ns, fault=fault_name, node_row=nodes, pod_row=rows, detail=""
         )
 
     # -- Callbacks between the controllers ------------------------------------------------
 
     def _daemons(self, rows: Ints) -> np.ndarray:
-        return staying_pods(self._world, rows)
+        return node_bound_pods(self._world, rows)
 
     def _policies(self, rows: Ints) -> list[str]:
         workloads, owners = self._world.workloads, self._world.state.pod_owner[rows].tolist()
@@ -354,23 +354,23 @@ class _Loops:
         taints = self._world.state.node_taints(row)
         return any(taint.key == UNSCHEDULABLE for taint in taints)
 
-    def _known_probes(self, probes: Mapping[str, Probes]) -> dict[int, Probes]:
+    def _register_probes(self, probes: Mapping[str, Probes]) -> dict[int, Probes]:
         workloads = self._world.workloads
         known = {}
-        for name, own in probes.items():
+        for name, workload_probes in probes.items():
             if name not in workloads.names:
                 raise UnknownName("workload", name, workloads.names, "In health, probes.")
             owner = workloads.owner(name)
-            known[owner] = own
-            self._answers_after[owner] = answers = workloads.spec(owner).startup_ns
-            workloads.set_ready_after(owner, ready_after(own, answers, f"health, probes of {name!r}"))
+            known[owner] = workload_probes
+            self._startup_ns[owner] = startup_ns = workloads.spec(owner).startup_ns
+            workloads.set_ready_after(owner, ready_after(workload_probes, startup_ns, f"health, probes of {name!r}"))
         return known
 
     def _probes_of(self, row: int) -> Probes | None:
         return self._probes.get(int(self._world.state.pod_owner[row]))
 
     def _startup_of(self, row: int) -> int:
-        return self._answers_after[int(self._world.state.pod_owner[row])]
+        return self._startup_ns[int(self._world.state.pod_owner[row])]
 
     def _slowed(self, rows: Ints, factors: np.ndarray, now_ns: int) -> None:
         state = self._world.state
@@ -380,19 +380,19 @@ class _Loops:
                 self._slow[row] = factor
             for pod in state.pods_on(row).tolist():
                 probes = self._probes_of(pod)
-                if probes is not None and probes.fail_at(factor) != probes.fail_at(before):
-                    one = np.array([pod], dtype=np.int64)
-                    if probes.fail_at(factor):
-                        self.prober.fall_ill(one, now_ns)
+                if probes is not None and probes.time_out_at(factor) != probes.time_out_at(before):
+                    pod_rows = np.array([pod], dtype=np.int64)
+                    if probes.time_out_at(factor):
+                        self.prober.fall_ill(pod_rows, now_ns)
                     else:
-                        self.prober.get_well(one, now_ns)
+                        self.prober.get_well(pod_rows, now_ns)
 
-    def _started(self, starts: Starts) -> None:
+    def _started(self, starts: ContainerStarts) -> None:
         """Make containers that start on a slow node fail their probes immediately, if they would time out."""
         if not self._slow:
             return
         rows, nodes = starts.pod_rows, self._world.state.pod_node[starts.pod_rows].tolist()
-        for place in [place for place, node in enumerate(nodes) if node in self._slow]:
-            start_ns, probes = int(starts.start_ns[place]), self._probes_of(int(rows[place]))
-            if probes is not None and start_ns < NEVER and probes.fail_at(self._slow[nodes[place]]):
-                self.prober.fall_ill(rows[place : place + 1], start_ns)
+        for index in [index for index, node in enumerate(nodes) if node in self._slow]:
+            start_ns, probes = int(starts.start_ns[index]), self._probes_of(int(rows[index]))
+            if probes is not None and start_ns < NEVER and probes.time_out_at(self._slow[nodes[index]]):
+                self.prober.fall_ill(rows[index : index + 1], start_ns)

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.admission.controller import Admission
-from k8slab.application.node_autoscaling.node_provider import ManagedGroup, Refusal
-from k8slab.application.node_autoscaling.running_pods import of_nodes
+from k8slab.application.admission.controller import AdmissionController
+from k8slab.application.node_autoscaling.node_provider import LaunchFailure, ManagedGroup
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.arrays import Ints
@@ -27,10 +27,10 @@ from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeG
 from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
-_DRAWN_AT_ONCE: Final = 64
-_BOOTS_FORESEEN: Final = 256
+_DRAW_BATCH: Final = 64
+_BOOT_LOOKAHEAD: Final = 256
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
-TOO_LATE: Final = "the node hasn't come in time"
+TIMED_OUT: Final = "the node hasn't come in time"
 
 
 @dataclass
@@ -50,7 +50,7 @@ class Lease:
     end: str = ""
 
 
-class Joining(NamedTuple):
+class JoiningNode(NamedTuple):
     """An upcoming node and the time at which it joins."""
 
     at_ns: int
@@ -58,7 +58,7 @@ class Joining(NamedTuple):
     template: NodeTemplate
 
 
-class _Dice:
+class _LaunchSampler:
     """A group's boot times and launch failures. The k-th launch gets the same draws whatever else happens."""
 
     def __init__(self, group: NodeGroup, rng: np.random.Generator) -> None:
@@ -67,19 +67,19 @@ class _Dice:
         self._failure = group.instance_type.launch_failure
         self._rng = rng
         self._boot_ns: Ints = np.zeros(0, dtype=np.int64)
-        self._refused = np.zeros(0, dtype=np.bool_)
+        self._fails = np.zeros(0, dtype=np.bool_)
 
     def take(self) -> tuple[int, bool]:
         """Return the boot time of the next launch, and whether it fails."""
-        found = self.boots(1).item(), self._refused.item(0)
-        self._boot_ns, self._refused = self._boot_ns[1:], self._refused[1:]
-        return found
+        draw = self.peek_boot_times(1).item(), self._fails.item(0)
+        self._boot_ns, self._fails = self._boot_ns[1:], self._fails[1:]
+        return draw
 
-    def boots(self, count: int) -> Ints:
+    def peek_boot_times(self, count: int) -> Ints:
         """Return the boot times of the next `count` launches, without consuming them."""
         while len(self._boot_ns) < count:
-            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_DRAWN_AT_ONCE, self._rng)])
-            self._refused = np.concatenate([self._refused, self._rng.random(_DRAWN_AT_ONCE) < self._failure])
+            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_DRAW_BATCH, self._rng)])
+            self._fails = np.concatenate([self._fails, self._rng.random(_DRAW_BATCH) < self._failure])
         return self._boot_ns[:count]
 
 
@@ -95,39 +95,39 @@ class Cloud:
         self._world = world
         self._state = world.state
         self.node_groups = groups
-        self.groups = tuple(_managed(group, world) for group in groups)
+        self.groups = tuple(_managed_group(group, world) for group in groups)
         allocatable = np.stack([group.template.allocatable for group in self.groups], axis=1)
         owners = range(len(world.workloads.names))
         self._has_daemons = any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners)
         self._has_devices = [bool(row.any()) for row in device_capacity(world.state.schema.names, allocatable)]
         # Nodes usually join alone or in small sets, so the same keys recur.
-        self._described = lru_cache(maxsize=256)(self._describe)
-        self._dice = [_Dice(group, world.streams.generator(f"cloud/{group.name}")) for group in groups]
-        self._numbers = {group.name: number for number, group in enumerate(groups)}
+        self._cached_columns = lru_cache(maxsize=256)(self._node_columns)
+        self._samplers = [_LaunchSampler(group, world.streams.generator(f"cloud/{group.name}")) for group in groups]
+        self._group_index = {group.name: number for number, group in enumerate(groups)}
         # Names are never reused, so that a name identifies one node in the results.
-        self._made = [group.first_size for group in groups]
+        self._name_counters = [group.first_size for group in groups]
         self._booting: list[tuple[int, int, Lease]] = []
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
-        self._refused: list[Refusal] = []
+        self._failures: list[LaunchFailure] = []
         self._order = 0
-        self._soonest: Ints | None = None
+        self._min_boot_ns: Ints | None = None
         self.leases: list[Lease] = []
-        self._of_node: dict[int, Lease] = {}
-        self._group_of = self._first_groups()
+        self._lease_by_node: dict[int, Lease] = {}
+        self._group_of = self._initial_groups()
         for row in np.flatnonzero(self._group_of >= 0).tolist():
-            self._lease(Lease(int(self._group_of[row]), 0, 0, NEVER, row))
+            self._add_lease(Lease(int(self._group_of[row]), 0, 0, NEVER, row))
         self._check_sizes()
 
-    def _first_groups(self) -> Codes32:
+    def _initial_groups(self) -> Codes32:
         column = self._state.node_columns().labels.get(GROUP_LABEL)
         if column is None:
             return np.full(self._state.node_count, -1, dtype=np.int32)
-        numbers = [*(self._numbers.get(name, -1) for name in column.values), -1]
+        numbers = [*(self._group_index.get(name, -1) for name in column.values), -1]
         return np.array(numbers, dtype=np.int32)[column.codes]
 
     def _check_sizes(self) -> None:
-        there = np.bincount(self._group_of[self._group_of >= 0], minlength=len(self.groups))
-        for group, count in zip(self.groups, there.tolist(), strict=True):
+        sizes = np.bincount(self._group_of[self._group_of >= 0], minlength=len(self.groups))
+        for group, count in zip(self.groups, sizes.tolist(), strict=True):
             if not group.min_size <= count <= group.max_size:
                 raise InputError(
                     f"node group {group.name!r}: the cluster has {counted(count, 'node')} with this group's "
@@ -135,10 +135,10 @@ class Cloud:
                     "cluster_of(groups), or omit [cluster] from the scenario."
                 )
 
-    def _lease(self, lease: Lease) -> None:
+    def _add_lease(self, lease: Lease) -> None:
         self.leases.append(lease)
         if lease.node_row >= 0:
-            self._of_node[lease.node_row] = lease
+            self._lease_by_node[lease.node_row] = lease
 
     # -- NodeProviderPort -----------------------------------------------------------------
 
@@ -156,92 +156,92 @@ class Cloud:
 
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Request nodes. Each one either boots or fails at once; cluster-autoscaler sees failures at its next scan."""
-        refused, leases, self._soonest = 0, [], None
+        failed, leases, self._min_boot_ns = 0, [], None
         for _ in range(count):
-            boot_ns, fails = self._dice[group].take()
+            boot_ns, fails = self._samplers[group].take()
             if fails:
-                refused += 1
+                failed += 1
                 continue
             lease = Lease(group, now_ns)
             leases.append(lease)
-            self._lease(lease)
+            self._add_lease(lease)
             self._order += 1
             heapq.heappush(self._booting, (now_ns + boot_ns, self._order, lease))
             self._upcoming[group] += 1
-        if refused:
-            self._refused.append(Refusal(group, refused, OUT_OF_CAPACITY))
+        if failed:
+            self._failures.append(LaunchFailure(group, failed, OUT_OF_CAPACITY))
         return leases
 
-    def take_refusals(self, late_ns: int, now_ns: int) -> list[Refusal]:
+    def take_failures(self, late_ns: int, now_ns: int) -> list[LaunchFailure]:
         """Return the new launch failures, and cancel upcoming nodes requested before `late_ns`."""
-        found, self._refused = self._refused, []
-        late = [lease for _, _, lease in self._booting if lease.launched_ns < late_ns]
-        for lease in late:
-            lease.ended_ns, lease.end = now_ns, TOO_LATE
+        failures, self._failures = self._failures, []
+        timed_out = [lease for _, _, lease in self._booting if lease.launched_ns < late_ns]
+        for lease in timed_out:
+            lease.ended_ns, lease.end = now_ns, TIMED_OUT
             self._upcoming[lease.group] -= 1
-        if late:
-            self._booting = [one for one in self._booting if one[2].ended_ns == NEVER]
+        if timed_out:
+            self._booting = [entry for entry in self._booting if entry[2].ended_ns == NEVER]
             heapq.heapify(self._booting)
-            counts = np.bincount([lease.group for lease in late], minlength=len(self.groups))
-            found += [Refusal(int(k), int(counts[k]), TOO_LATE, late=True) for k in np.flatnonzero(counts)]
-        return found
+            counts = np.bincount([lease.group for lease in timed_out], minlength=len(self.groups))
+            failures += [LaunchFailure(int(k), int(counts[k]), TIMED_OUT, timed_out=True) for k in np.flatnonzero(counts)]
+        return failures
 
-    def gives_up_ns(self, after_ns: int) -> int:
+    def next_failure_ns(self, after_ns: int) -> int:
         """Return the time until which `take_failures` returns nothing, given the launch timeout `after_ns`."""
-        if self._refused:
+        if self._failures:
             return 0
         return min((lease.launched_ns + after_ns for _, _, lease in self._booting), default=NEVER)
 
-    def soonest_boots(self) -> Ints:
+    def min_boot_times(self) -> Ints:
         """Return lower bounds on boot times in ns. Entry k holds for each of the next k + 1 launches."""
-        if self._soonest is None:
-            boots = [dice.boots(_BOOTS_FORESEEN) for dice in self._dice]
-            self._soonest = np.minimum.accumulate(reduce(np.minimum, boots))
-        return self._soonest
+        if self._min_boot_ns is None:
+            boots = [sampler.peek_boot_times(_BOOT_LOOKAHEAD) for sampler in self._samplers]
+            self._min_boot_ns = np.minimum.accumulate(reduce(np.minimum, boots))
+        return self._min_boot_ns
 
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Remove a node with its DaemonSet pods and any other pods that remain on it."""
         rows = self._state.pods_on(node_row)
         if len(rows):
-            bare = (self._state.pod_owner[rows] < 0) & ~of_nodes(self._state.pod_specs(rows))
+            bare = (self._state.pod_owner[rows] < 0) & ~is_node_bound(self._state.pod_specs(rows))
             # Bare pods become pending again, as they do whenever they lose their node.
             self._state.unbind(rows[bare])
             self._state.remove_pods(rows[~bare])
         self._state.remove_node(node_row)
-        lease = self._of_node[node_row]
+        lease = self._lease_by_node[node_row]
         lease.ended_ns, lease.end = now_ns, "removed"
 
     # -- fast-forward support ----------------------------------------------------------------
 
-    def ahead(self, before_ns: int, may_join: Callable[[NodeTemplate], bool]) -> tuple[list[Joining], int]:
+    def upcoming_joins(self, before_ns: int, may_join: Callable[[NodeTemplate], bool]) -> tuple[list[JoiningNode], int]:
         """Return the nodes that can join during a fast-forward interval, and the time at which it must end.
 
         Before that time, no other node joins, no two nodes join at once, and no join makes a controller act.
         """
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
-        found: list[Joining] = []
-        made, row = [*self._made], self._state.node_count
-        for at_ns, _, lease in sorted(one for one in self._booting if one[0] < before_ns):
+        joins: list[JoiningNode] = []
+        counters, row = [*self._name_counters], self._state.node_count
+        for at_ns, _, lease in sorted(entry for entry in self._booting if entry[0] < before_ns):
             template = self.groups[lease.group].template
-            odd = self._has_daemons or self._has_devices[lease.group] or (found and found[-1].at_ns == at_ns)
-            if at_ns >= before_ns or odd or not may_join(template):
-                return found, min(before_ns, at_ns)
+            unsupported = self._has_daemons or self._has_devices[lease.group] or (joins and joins[-1].at_ns == at_ns)
+            if at_ns >= before_ns or unsupported or not may_join(template):
+                return joins, min(before_ns, at_ns)
             if self._world.on_join:
-                name = self._new_name(lease.group, made)
-                node = row + len(found), name, {**template.labels, HOSTNAME: name}, at_ns
-                before_ns = min(before_ns, *(watcher.foresee(*node) for watcher in self._world.on_join))
-            found.append(Joining(at_ns, lease.group, template))
-        return found, before_ns
+                name = self._new_name(lease.group, counters)
+                node = row + len(joins), name, {**template.labels, HOSTNAME: name}, at_ns
+                before_ns = min(before_ns, *(watcher.predict(*node) for watcher in self._world.on_join))
+            joins.append(JoiningNode(at_ns, lease.group, template))
+        return joins, before_ns
 
     def join_ahead(self, count: int) -> None:
         """Allocate rows for the next `count` nodes. The caller marks them as alive in the state."""
         if not count:
             return
-        instants, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
-        rows = self._add([*leases], [*instants], there=False)
+        times_ns, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
+        rows = self._add([*leases], [*times_ns], there=False)
         for watcher in self._world.on_join:
-            for k, at_ns in enumerate(instants):
+            for k, at_ns in enumerate(times_ns):
                 watcher.joined(rows[k : k + 1], at_ns)
 
     # -- controller interface ----------------------------------------------------------------
@@ -262,8 +262,8 @@ class Cloud:
     def _add(self, leases: list[Lease], at_ns: list[int], *, there: bool) -> Ints:
         """Add nodes that join at the given times, and return their rows. With `there`, mark them as alive too."""
         numbers = [lease.group for lease in leases]
-        names = [self._new_name(number, self._made) for number in numbers]
-        allocatable, taints, labels = self._described(tuple(numbers))
+        names = [self._new_name(number, self._name_counters) for number in numbers]
+        allocatable, taints, labels = self._cached_columns(tuple(numbers))
         rows = self._state.add_nodes(
             Names(names), allocatable, taints=taints, labels={**labels, HOSTNAME: Codes.of(names)}, there=there
         )
@@ -272,7 +272,7 @@ class Cloud:
             self._upcoming[number] -= 1
         for lease, joined_ns, row in zip(leases, at_ns, rows.tolist(), strict=True):
             lease.joined_ns, lease.node_row = joined_ns, row
-            self._of_node[row] = lease
+            self._lease_by_node[row] = lease
             self._world.sink.emit(
                 "node_scaling", time_ns=joined_ns, autoscaler=self.name, action="joined",
                 group=self.groups[lease.group].name, nodes=1, pods=0, node_row=row,
@@ -280,7 +280,7 @@ class Cloud:
             )  # fmt: skip
         return rows
 
-    def _describe(self, numbers: tuple[int, ...]) -> tuple[Ints, Codes[Taints], dict[str, Codes[str]]]:
+    def _node_columns(self, numbers: tuple[int, ...]) -> tuple[Ints, Codes[Taints], dict[str, Codes[str]]]:
         """Return the allocatable, taints and labels of one node from each of these groups."""
         templates = [self.groups[number].template for number in numbers]
         keys = dict.fromkeys(key for template in templates for key in template.labels)
@@ -288,28 +288,28 @@ class Cloud:
         allocatable = np.stack([template.allocatable for template in templates], axis=1)
         return allocatable, Codes.of([template.taints for template in templates]), labels
 
-    def _new_name(self, number: int, made: list[int]) -> str:
+    def _new_name(self, number: int, counters: list[int]) -> str:
         """Return the next unused node name of a group, and advance its entry in `counters`."""
         while True:
-            name = f"{self.groups[number].name}-{made[number]}"
-            made[number] += 1
+            name = f"{self.groups[number].name}-{counters[number]}"
+            counters[number] += 1
             if self._state.node_row(name) < 0:
                 return name
 
 
-def _managed(group: NodeGroup, world: World) -> ManagedGroup:
+def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
     """Convert a group for the autoscalers. Raises InputError if its nodes cannot fit a required DaemonSet."""
-    kind, schema = group.instance_type, world.state.schema
+    instance_type, schema = group.instance_type, world.state.schema
     template = NodeTemplate(
-        group.name, kind.vector(schema), _overhead(group, world), group.node_labels(), group.node_taints()
+        group.name, instance_type.vector(schema), _overhead(group, world), group.node_labels(), group.node_taints()
     )
-    gpu = any(is_gpu(name) for name, value in kind.amounts().items() if value)
+    gpu = any(is_gpu(name) for name, value in instance_type.amounts().items() if value)
     unneeded_ns, unready_ns = (
         None if span is None else duration_ns(span, f"{group}, {key}")
         for key, span in (("unneeded_time", group.unneeded_time), ("unready_time", group.unready_time))
     )
     return ManagedGroup(
-        group.name, template, group.min_size, group.max_size, kind.price_per_hour, kind.name, kind.limit,
+        group.name, template, group.min_size, group.max_size, instance_type.price_per_hour, instance_type.name, instance_type.limit,
         group.all_or_nothing, gpu, group.utilization_threshold, unneeded_ns, unready_ns,
     )  # fmt: skip
 
@@ -317,7 +317,7 @@ def _managed(group: NodeGroup, world: World) -> ManagedGroup:
 def _overhead(group: NodeGroup, world: World) -> Ints:
     """Return the DaemonSet requests on each node, int64[R], including the defaults of their LimitRanges."""
     workloads, schema, taints = world.workloads, world.state.schema, group.node_taints()
-    has = group.instance_type.vector(schema)
+    allocatable = group.instance_type.vector(schema)
     total: Ints = np.zeros(len(schema), dtype=np.int64)
     admitted = np.zeros_like(total)
     for owner, name in enumerate(workloads.names):
@@ -326,20 +326,20 @@ def _overhead(group: NodeGroup, world: World) -> Ints:
             continue
         total = total + spec.request
         admitted += _admitted_request(spec, workloads.gate)
-        for row in np.flatnonzero((total > has) & (spec.request > 0))[:1].tolist():
+        for row in np.flatnonzero((total > allocatable) & (spec.request > 0))[:1].tolist():
             resource = schema.names[row]
             raise InputError(
                 f"{group}: {group.instance_type} is too small for DaemonSet {name!r}: DaemonSets request "
                 f"{format_amount(resource, int(total[row]))} {resource} in total, but only "
-                f"{format_amount(resource, int(has[row]))} is allocatable. Use a larger instance type."
+                f"{format_amount(resource, int(allocatable[row]))} is allocatable. Use a larger instance type."
             )
     # A type that the defaults make too small offers no capacity, so the autoscaler chooses another.
-    return has if (admitted > has).any() else admitted
+    return allocatable if (admitted > allocatable).any() else admitted
 
 
-def _admitted_request(spec: WorkloadSpec, admission: Admission | None) -> Ints:
+def _admitted_request(spec: WorkloadSpec, admission: AdmissionController | None) -> Ints:
     """Return the request of a workload's pods after defaulting, or zeros if a LimitRange rejects them."""
     if admission is None:
         return spec.request
-    verdict = admission.ask(spec.namespace, spec.request, spec.priority, 0, spec.spec.limits)
+    verdict = admission.check_create(spec.namespace, spec.request, spec.priority, 0, spec.spec.limits)
     return np.zeros_like(spec.request) if verdict.message else verdict.request

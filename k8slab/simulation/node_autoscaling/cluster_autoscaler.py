@@ -9,34 +9,34 @@ from typing import Any, Final
 
 from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
-from k8slab.application.node_autoscaling.running_pods import PodKinds
+from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.application.node_autoscaling.scale_down import ScaleDownRules
 from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits
-from k8slab.domain.api_parsing import check_kinds, listed, whole_of
+from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import DeletionBudget
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Chain, ExpansionOption, Options, Pricing
-from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.ports import ControllerPort
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.disruption.evictor import daemon_pods, evicting
-from k8slab.simulation.distributions import Span
+from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
-from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, catalogue_of
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
-from k8slab.simulation.runtime.fast_forward import Stretch
+from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer, check_number
 
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")
-_WHOLE: Final = (
+_INTEGER_FIELDS: Final = (
     "max_nodes_total", "max_nodes_per_scale_up", "max_scale_down_parallelism", "max_drain_parallelism", "ok_unready",
 )  # fmt: skip
 # Hourly prices of a core and of a GiB in cluster-autoscaler's price model.
 _CORE_PRICE: Final = 0.033174
 _GIB_PRICE: Final = 0.004446
-_SPANS: Final = (
+_DURATION_FIELDS: Final = (
     "scan_interval", "new_pod_delay", "delay_after_add", "delay_after_failure", "delay_after_delete", "unneeded_time",
     "unready_time", "max_node_provision_time",
 )  # fmt: skip
@@ -133,8 +133,8 @@ class ClusterAutoscaler:
     catalogue: InstanceCatalogue | str | None = None
     expander: str | Sequence[str] = "least-waste"
     priorities: Mapping[Any, Sequence[str]] = field(default_factory=dict)
-    scan_interval: Span = "10s"
-    new_pod_delay: Span = 0
+    scan_interval: Duration = "10s"
+    new_pod_delay: Duration = 0
     expendable_pods_priority_cutoff: int = -10
     scoring: bool = False
     scale_down: bool = True
@@ -142,46 +142,46 @@ class ClusterAutoscaler:
     utilization_threshold: float = 0.5
     ignore_daemonsets_utilization: bool = False
     ignore_mirror_pods_utilization: bool = False
-    unneeded_time: Span = "10m"
-    unready_time: Span = "20m"
-    delay_after_add: Span = "10m"
-    delay_after_failure: Span = "3m"
-    delay_after_delete: Span = 0
+    unneeded_time: Duration = "10m"
+    unready_time: Duration = "20m"
+    delay_after_add: Duration = "10m"
+    delay_after_failure: Duration = "3m"
+    delay_after_delete: Duration = 0
     max_scale_down_parallelism: int = 10
     max_drain_parallelism: int = 1
     max_nodes_total: int = 0
     max_nodes_per_scale_up: int = 1000
-    max_node_provision_time: Span = "15m"
+    max_node_provision_time: Duration = "15m"
     max_unready_percent: float = 45.0
     ok_unready: int = 3
     evict_bare_pods: bool = False
     name: str = "cluster-autoscaler"
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}")
-        object.__setattr__(self, "groups", groups_of(self.groups, self.catalogue, f"{self}"))
+        check_field_types(self, f"{self}")
+        object.__setattr__(self, "groups", parse_groups(self.groups, self.catalogue, f"{self}"))
         chain = self.expander.split(",") if isinstance(self.expander, str) else self.expander
         names = f"names from {', '.join(EXPANDERS)}"
-        wanted = tuple(name.strip() for name in listed(chain, f"{self}: expander", names, str))
-        if not wanted:
+        chosen = tuple(name.strip() for name in expect_list(chain, f"{self}: expander", names, str))
+        if not chosen:
             raise InputError(f"{self}: expander is empty; expected {names}")
-        object.__setattr__(self, "expander", wanted)
-        for name in wanted:
+        object.__setattr__(self, "expander", chosen)
+        for name in chosen:
             if name not in EXPANDERS:
                 raise UnknownName("expander", name, EXPANDERS, f"In {self}.")
-        if "priority" in wanted and not self.priorities:
+        if "priority" in chosen and not self.priorities:
             raise InputError(
                 f'{self}: expander "priority" needs priorities, such as priorities={{50: ["spot-.*"], 10: [".*"]}}'
             )
-        self._ranked()
-        for key in _SPANS:
+        self._parse_priorities()
+        for key in _DURATION_FIELDS:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "scan_interval"))
-        for key, most in (("utilization_threshold", 1), ("max_unready_percent", 100)):
+        for key, maximum in (("utilization_threshold", 1), ("max_unready_percent", 100)):
             value = getattr(self, key)
-            check_number(value, f"{self}: {key}", 0, most)
+            check_number(value, f"{self}: {key}", 0, maximum)
         cutoff = "expendable_pods_priority_cutoff"
-        whole_of(getattr(self, cutoff), f"{self}: {cutoff}", -(2**31), 2**31 - 1)
-        for key in _WHOLE:
+        expect_integer(getattr(self, cutoff), f"{self}: {cutoff}", -(2**31), 2**31 - 1)
+        for key in _INTEGER_FIELDS:
             value = getattr(self, key)
             check_integer(value, f"{self}: {key}", 0)
 
@@ -196,9 +196,9 @@ class ClusterAutoscaler:
         AutoscalerConfig
             The settings, with durations in ns.
         """
-        ns = {key: duration_ns(getattr(self, key)) for key in _SPANS}
+        ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         budget = DeletionBudget(self.max_scale_down_parallelism, self.max_drain_parallelism)
-        skipped = Skipped(self.ignore_daemonsets_utilization, self.ignore_mirror_pods_utilization)
+        ignored = IgnoredPods(self.ignore_daemonsets_utilization, self.ignore_mirror_pods_utilization)
         return AutoscalerConfig(
             scan_ns=ns["scan_interval"],
             new_pod_delay_ns=ns["new_pod_delay"],
@@ -216,7 +216,7 @@ class ClusterAutoscaler:
                 ns["unneeded_time"],
                 ns["unready_time"],
                 self.scale_down_unready_enabled,
-                skipped,
+                ignored,
                 budget=budget,
             ),
         )
@@ -241,39 +241,39 @@ class ClusterAutoscaler:
         """
         groups: Any = self.groups
         cloud = Cloud(world, groups)
-        evictor, budgets = evicting(world)
-        running = PodKinds(
+        evictor, budgets = ensure_evictor(world)
+        classifier = DrainClassifier(
             world.state, lambda rows: daemon_pods(world, rows), bare_block=not self.evict_bare_pods,
             protected=budgets.protects, expendable_below=self.expendable_pods_priority_cutoff,
         )  # fmt: skip
         world.calendar.add(cloud)
-        if isinstance(world.calendar.leaper, Stretch):
-            world.calendar.leaper.let_join(cloud)
+        if isinstance(world.calendar.fast_forwarder, FastForwarder):
+            world.calendar.fast_forwarder.add_cloud(cloud)
         world.parts["cloud"] = cloud
-        loop: ClusterAutoscalerLoop = ClusterAutoscalerLoop(
-            world.state, cloud, world.sink, world.policy, waiting=lambda: world.scheduler.waiting_rows,
-            choose=self._chooser(cloud, world, lambda: loop.nodes), running=running, evictor=evictor, budgets=budgets,
+        controller: ClusterAutoscalerLoop = ClusterAutoscalerLoop(
+            world.state, cloud, world.sink, world.policy, unschedulable=lambda: world.scheduler.waiting_rows,
+            expander=self._build_expander(cloud, world, lambda: controller.nodes), classifier=classifier, evictor=evictor, budgets=budgets,
             config=self.config(), name=self.name,
         )  # fmt: skip
-        return loop
+        return controller
 
-    def _ranked(self) -> dict[int, tuple[str, ...]]:
-        found = {}
+    def _parse_priorities(self) -> dict[int, tuple[str, ...]]:
+        parsed = {}
         for rank, patterns in self.priorities.items():
             try:
                 number = int(str(rank))
             except ValueError as error:
                 raise InputError(f"{self}: invalid priority {rank!r}; expected an integer") from error
-            for pattern in listed(patterns, f"{self}: priority {rank}", "regular expressions", str):
+            for pattern in expect_list(patterns, f"{self}: priority {rank}", "regular expressions", str):
                 try:
                     re.compile(pattern)
                 except re.error as error:
-                    wrong = f"{pattern!r} is not a valid regular expression: {error}"
-                    raise InputError(f"{self}: priority {rank}: {wrong}") from error
-            found[number] = tuple(patterns)
-        return found
+                    problem = f"{pattern!r} is not a valid regular expression: {error}"
+                    raise InputError(f"{self}: priority {rank}: {problem}") from error
+            parsed[number] = tuple(patterns)
+        return parsed
 
-    def _chooser(
+    def _build_expander(
         self, cloud: Cloud, world: World, nodes: Callable[[], int]
     ) -> Callable[[Options], ExpansionOption | None]:
         rng = world.streams.generator(f"expander/{self.name}")
@@ -281,56 +281,56 @@ class ClusterAutoscaler:
             "least-waste": expanders.least_waste,
             "most-pods": expanders.most_pods,
             "least-nodes": expanders.least_nodes,
-            "priority": lambda options: expanders.priority(options, self._ranked()),
+            "priority": lambda options: expanders.priority(options, self._parse_priorities()),
             "price": lambda options: expanders.price(options, _pricing(options, cloud, nodes())),
         }
         chain = Chain[ExpansionOption](
             [filters[name] for name in self.expander if name != "random"],
-            lambda left: left[int(rng.integers(len(left)))] if left else None,
+            lambda remaining: remaining[int(rng.integers(len(remaining)))] if remaining else None,
         )
         return chain.best
 
 
-def groups_of(
-    given: Sequence[NodeGroup | Mapping[str, Any]], catalogue: InstanceCatalogue | str | None, where: str
+def parse_groups(
+    entries: Sequence[NodeGroup | Mapping[str, Any]], catalogue: InstanceCatalogue | str | None, where: str
 ) -> tuple[NodeGroup, ...]:
     """Return the groups, with mappings converted to `NodeGroup`. Errors are prefixed with `where`."""
-    types = catalogue_of(catalogue, where)
-    known = [one.name for one in fields(NodeGroup)]
-    found = []
-    for one in listed(given, f"{where}: groups", "NodeGroups or mappings of their arguments"):
-        if isinstance(one, Mapping):
-            name = f"group {one.get('name')!r}"
-            for key in one:
+    types = as_catalogue(catalogue, where)
+    known = [entry.name for entry in fields(NodeGroup)]
+    groups = []
+    for entry in expect_list(entries, f"{where}: groups", "NodeGroups or mappings of their arguments"):
+        if isinstance(entry, Mapping):
+            name = f"group {entry.get('name')!r}"
+            for key in entry:
                 if key not in known:
                     raise UnknownName("key", str(key), known, f"In {where}, {name}.")
             for key in ("name", "instance_type"):
-                if key not in one:
+                if key not in entry:
                     raise InputError(f"{where}: {name}: {key} is missing; expected name and instance_type")
             try:
-                kind = one["instance_type"]
-                found.append(NodeGroup(**{**one, "instance_type": types[kind] if isinstance(kind, str) else kind}))
+                instance_type = entry["instance_type"]
+                groups.append(NodeGroup(**{**entry, "instance_type": types[instance_type] if isinstance(instance_type, str) else instance_type}))
             except InputError as error:
                 raise InputError(f"{where}: {name}: {error}") from error
         else:
-            found.append(one)
+            groups.append(entry)
     try:
-        check_groups(found)
+        check_groups(groups)
     except InputError as error:
         raise InputError(f"{where}: {error}") from error
-    return tuple(found)
+    return tuple(groups)
 
 
-def _pricing(options: Options, cloud: Cloud, there: int) -> Pricing:
+def _pricing(options: Options, cloud: Cloud, cluster_size: int) -> Pricing:
     nodes = {group.name: group.price_per_hour for group in cloud.groups}
     pods = {
-        name: _asked(shape.cpu_milli, shape.memory_bytes)
+        name: _pod_price(shape.cpu_milli, shape.memory_bytes)
         for option in options
         for name, shape in zip(option.pods, option.pod_shapes, strict=True)
     }
-    preferred = expanders.preferred_node_cores(there)
-    return Pricing(nodes, pods, _asked(500, 500 * 2**20), preferred * 1000)
+    preferred = expanders.preferred_node_cores(cluster_size)
+    return Pricing(nodes, pods, _pod_price(500, 500 * 2**20), preferred * 1000)
 
 
-def _asked(cpu_milli: int, memory_bytes: int) -> float:
+def _pod_price(cpu_milli: int, memory_bytes: int) -> float:
     return _CORE_PRICE * cpu_milli / 1000 + _GIB_PRICE * memory_bytes / 2**30

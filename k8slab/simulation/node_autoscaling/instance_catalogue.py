@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.datasets.tables.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES
-from k8slab.domain.api_parsing import listed
+from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.simulation.distributions import LogNormal
-from k8slab.simulation.node_autoscaling.instance_types import InstanceType, told
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, format_resources
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -70,10 +70,10 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
     def __init__(self, types: Iterable[InstanceType], source: str = "types") -> None:
         self._types: dict[str, InstanceType] = {}
         self.source = source
-        for one in listed(types, source, "InstanceTypes", InstanceType):
-            if one.name in self._types:
-                raise InputError(f"{source}: two instance types are named {one.name!r}; expected unique names")
-            self._types[one.name] = one
+        for entry in expect_list(types, source, "InstanceTypes", InstanceType):
+            if entry.name in self._types:
+                raise InputError(f"{source}: two instance types are named {entry.name!r}; expected unique names")
+            self._types[entry.name] = entry
         if not self._types:
             raise InputError(f"{source}: no instance types; expected at least one")
 
@@ -128,7 +128,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         InputWarning
             If rows or columns of a CSV file are skipped.
         """
-        file = _file(path, "read")
+        file = _as_path(path, "read")
         if file.suffix.lower() == ".toml":
             return cls(_from_toml(read_text(file, "the catalogue"), str(file)), str(file))
         table = read_table(file, INSTANCE_TYPES, "the catalogue")
@@ -154,11 +154,11 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         """
         import pandas as pd
 
-        file = _file(path, "write")
+        file = _as_path(path, "write")
         if file.suffix.lower() != ".csv":
             raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
-        resources = list(dict.fromkeys(name for one in self.values() for name in one.resources))
-        rows = [_to_cells(one) for one in self.values()]
+        resources = list(dict.fromkeys(name for entry in self.values() for name in entry.resources))
+        rows = [_to_cells(entry) for entry in self.values()]
         save_table(pd.DataFrame(rows, columns=[_FIELDS[0], *resources, *_FIELDS[1:]], dtype=object), file, "catalogue")
 
     def __getitem__(self, name: str) -> InstanceType:
@@ -193,10 +193,10 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         UnknownName
             If no type belongs to the family.
         """
-        found = [one for one in self._types.values() if one.family == name]
-        if not found:
-            raise UnknownName("family", name, {one.family for one in self._types.values()}, f"In {self.source}.")
-        return found
+        members = [entry for entry in self._types.values() if entry.family == name]
+        if not members:
+            raise UnknownName("family", name, {entry.family for entry in self._types.values()}, f"In {self.source}.")
+        return members
 
     def to_frame(self) -> pd.DataFrame:
         """Return the catalog as a table.
@@ -208,44 +208,44 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         """
         import pandas as pd
 
-        names = dict.fromkeys(name for one in self.values() for name in one.amounts())
+        names = dict.fromkeys(name for entry in self.values() for name in entry.amounts())
         frame: dict[str, Any] = {
             "instance_type": list(self),
-            "family": [one.family for one in self.values()],
-            "price_per_hour": [float(one.price_per_hour) for one in self.values()],
-            "launch_failure": [float(one.launch_failure) for one in self.values()],
+            "family": [entry.family for entry in self.values()],
+            "price_per_hour": [float(entry.price_per_hour) for entry in self.values()],
+            "launch_failure": [float(entry.launch_failure) for entry in self.values()],
         }
         for name in names:
-            frame[column_of(name)] = [one.amounts().get(name, 0) for one in self.values()]
+            frame[column_of(name)] = [entry.amounts().get(name, 0) for entry in self.values()]
         return pd.DataFrame(frame)
 
     def __repr__(self) -> str:
-        few = ", ".join(list(self)[:4])
-        return f"InstanceCatalogue({counted(len(self), 'type')}: {few}{', ...' if len(self) > 4 else ''})"
+        preview = ", ".join(list(self)[:4])
+        return f"InstanceCatalogue({counted(len(self), 'type')}: {preview}{', ...' if len(self) > 4 else ''})"
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(one.name)}</td>"
-            f"<td style='text-align:left'>{escape(told(one))}</td><td>{one.price_per_hour:.3f}</td></tr>"
-            for one in self.values()
+            f"<tr><td style='text-align:left'>{escape(entry.name)}</td>"
+            f"<td style='text-align:left'>{escape(format_resources(entry))}</td><td>{entry.price_per_hour:.3f}</td></tr>"
+            for entry in self.values()
         )
         return f"<table><tr><th>instance type</th><th>allocatable</th><th>price per hour</th></tr>{rows}</table>"
 
 
-def catalogue_of(given: InstanceCatalogue | str | PathLike[str] | None, where: str) -> InstanceCatalogue:
+def as_catalogue(value: InstanceCatalogue | str | PathLike[str] | None, where: str) -> InstanceCatalogue:
     """Return a catalog as is, load it from a path, or return the example for None."""
-    if given is None:
+    if value is None:
         return InstanceCatalogue.example()
-    if isinstance(given, str | PathLike):
-        return InstanceCatalogue.load(given)
-    if not isinstance(given, InstanceCatalogue):
-        raise InputError(f"{where}: catalogue={given!r}; expected an InstanceCatalogue or a file path")
-    return given
+    if isinstance(value, str | PathLike):
+        return InstanceCatalogue.load(value)
+    if not isinstance(value, InstanceCatalogue):
+        raise InputError(f"{where}: catalogue={value!r}; expected an InstanceCatalogue or a file path")
+    return value
 
 
-def _file(path: str | PathLike[str], verb: str) -> Path:
+def _as_path(path: str | PathLike[str], action: str) -> Path:
     if not isinstance(path, str | PathLike):
-        raise InputError(f"cannot {verb} the catalogue {path!r}: expected a file path")
+        raise InputError(f"cannot {action} the catalogue {path!r}: expected a file path")
     return Path(path)
 
 
@@ -256,50 +256,50 @@ def _example_rows() -> list[tuple[str, dict[str, str]]]:
 
 
 def _from_rows(rows: Iterable[tuple[str, Mapping[str, str]]]) -> list[InstanceType]:
-    return [_made(where, **_of_cells(cells, where)) for where, cells in rows]
+    return [_build_type(where, **_from_cells(cells, where)) for where, cells in rows]
 
 
-def _of_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
+def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
     """Convert a row's cells to `InstanceType` arguments. Empty cells use the defaults."""
     name = cells["instance_type"]
     if not name:
         raise InputError(f"{where}: instance_type is empty; expected a name")
     if not cells["price_per_hour"]:
         raise InputError(f"{where}: instance type {name!r} has no price_per_hour; expected a number, 0 or more")
-    found: dict[str, Any] = {"name": name, "resources": {}}
+    arguments: dict[str, Any] = {"name": name, "resources": {}}
     for key, text in cells.items():
         if key not in _FIELDS and text:
-            found["resources"][key] = text
+            arguments["resources"][key] = text
     for key, read in (("price_per_hour", float), ("launch_failure", float), ("limit", int)):
         if cells.get(key):
-            found[key] = _read(read, cells[key], f"{where}: instance type {name!r}, {key}")
+            arguments[key] = _parse(read, cells[key], f"{where}: instance type {name!r}, {key}")
     for key in ("family", "taints"):
         if cells.get(key):
-            found[key] = cells[key]
+            arguments[key] = cells[key]
     if cells.get("labels"):
         pairs = [item.partition("=") for item in cells["labels"].split(",")]
         for key, equals, _ in pairs:
             if not equals or not key.strip():
                 raise InputError(f"{where}: instance type {name!r}, labels: {key!r}; expected key=value pairs")
-        found["labels"] = {key.strip(): value.strip() for key, _, value in pairs}
+        arguments["labels"] = {key.strip(): value.strip() for key, _, value in pairs}
     if cells.get("boot"):
-        sigma = _read(float, cells.get("boot_sigma") or "0", f"{where}: instance type {name!r}, boot_sigma")
-        found["boot"] = _read(lambda text: LogNormal(text, sigma), cells["boot"], where) if sigma else cells["boot"]
-    return found
+        sigma = _parse(float, cells.get("boot_sigma") or "0", f"{where}: instance type {name!r}, boot_sigma")
+        arguments["boot"] = _parse(lambda text: LogNormal(text, sigma), cells["boot"], where) if sigma else cells["boot"]
+    return arguments
 
 
-def _to_cells(one: InstanceType) -> dict[str, Any]:
+def _to_cells(entry: InstanceType) -> dict[str, Any]:
     """Convert an instance type to the cells of a CSV row."""
-    boot, sigma = (one.boot.median, one.boot.sigma) if isinstance(one.boot, LogNormal) else (one.boot, "")
+    boot, sigma = (entry.boot.median, entry.boot.sigma) if isinstance(entry.boot, LogNormal) else (entry.boot, "")
     if not isinstance(boot, str | int | float):
-        raise InputError(f"{one}: cannot write boot={boot!r} to CSV; expected a duration or a LogNormal")
-    taints = one.taints if isinstance(one.taints, str) else ",".join(one.taints)
+        raise InputError(f"{entry}: cannot write boot={boot!r} to CSV; expected a duration or a LogNormal")
+    taints = entry.taints if isinstance(entry.taints, str) else ",".join(entry.taints)
     return {
-        **one.resources,
-        "instance_type": one.name, "family": one.family, "price_per_hour": one.price_per_hour,
+        **entry.resources,
+        "instance_type": entry.name, "family": entry.family, "price_per_hour": entry.price_per_hour,
         "boot": boot if isinstance(boot, str) else f"{boot}s", "boot_sigma": sigma,
-        "launch_failure": one.launch_failure, "limit": "" if one.limit is None else one.limit,
-        "labels": ",".join(f"{key}={value}" for key, value in one.labels.items()), "taints": taints,
+        "launch_failure": entry.launch_failure, "limit": "" if entry.limit is None else entry.limit,
+        "labels": ",".join(f"{key}={value}" for key, value in entry.labels.items()), "taints": taints,
     }  # fmt: skip
 
 
@@ -308,10 +308,10 @@ def _from_toml(text: str, source: str) -> Iterator[InstanceType]:
     for key in table:
         if key != "instance_type":
             raise InputError(f"{source}: {UnknownName('key', key, ['instance_type'])}")
-    listed = table.get("instance_type", [])
-    if not isinstance(listed, list) or not all(isinstance(row, dict) for row in listed):
+    entries = table.get("instance_type", [])
+    if not isinstance(entries, list) or not all(isinstance(row, dict) for row in entries):
         raise InputError(f"{source}: instance_type is not a list of tables; expected [[instance_type]]")
-    for number, row in enumerate(listed, start=1):
+    for number, row in enumerate(entries, start=1):
         where = f"{source}, [[instance_type]] {row.get('name', number)!r}"
         for key in row:
             if key not in _TOML_FIELDS:
@@ -319,18 +319,18 @@ def _from_toml(text: str, source: str) -> Iterator[InstanceType]:
         for key in ("name", "resources", "price_per_hour"):
             if key not in row:
                 raise InputError(f"{where}: {key} is missing; expected name, resources and price_per_hour")
-        yield _made(where, **row)
+        yield _build_type(where, **row)
 
 
-def _made(where: str, **arguments: Any) -> InstanceType:
-    made: InstanceType = _read(lambda given: InstanceType(**given), arguments, where)
-    return made
+def _build_type(where: str, **arguments: Any) -> InstanceType:
+    instance_type: InstanceType = _parse(lambda value: InstanceType(**value), arguments, where)
+    return instance_type
 
 
-def _read(make: Any, given: Any, where: str) -> Any:
+def _parse(make: Any, value: Any, where: str) -> Any:
     try:
-        return make(given)
+        return make(value)
     except InputError as error:
         raise InputError(f"{where}: {error}") from error
     except (TypeError, ValueError) as error:
-        raise InputError(f"{where}: cannot parse {given!r}: {error}") from error
+        raise InputError(f"{where}: cannot parse {value!r}: {error}") from error

@@ -9,15 +9,15 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.cluster import Cluster
-from k8slab.datasets.taints import TAINTS_WANTED, parse_taints
-from k8slab.domain.api_parsing import check_kinds, listed
+from k8slab.datasets.taints import TAINTS_EXPECTED, parse_taints
+from k8slab.domain.api_parsing import check_field_types, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Taints
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, is_known
 from k8slab.errors import InputError
 from k8slab.limits import NODES
-from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Span, as_distribution
+from k8slab.simulation.distributions import DISTRIBUTIONS, Distribution, Duration, as_distribution
 from k8slab.units import Quantity, amount, duration_ns, format_amount
 from k8slab.validation import check_integer, check_number
 
@@ -67,21 +67,21 @@ class InstanceType:
     family: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: str | Sequence[str] = ()
-    boot: Distribution | Span | Mapping[str, Any] = "60s"
+    boot: Distribution | Duration | Mapping[str, Any] = "60s"
     launch_failure: float = 0.0
     limit: int | None = None
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}", resources={"cpu": 4, "memory": "16Gi"})
+        check_field_types(self, f"{self}", resources={"cpu": 4, "memory": "16Gi"})
         for name in (CPU, MEMORY):
             if name not in self.resources:
                 raise InputError(f"{self}: resources has no {name}; expected allocatable cpu and memory")
         for name, value in self.resources.items():
             if not (is_known(name) or name == GPU):
                 raise InputError(f"{self}: {name!r} is not a valid Kubernetes resource name")
-            least = int(name in (CPU, MEMORY))
-            if amount(name, value, f"{self}, {name}") < least:
-                raise InputError(f"{self}: {name}={value!r}; expected {'more than 0' if least else '0 or more'}")
+            minimum = int(name in (CPU, MEMORY))
+            if amount(name, value, f"{self}, {name}") < minimum:
+                raise InputError(f"{self}: {name}={value!r}; expected {'more than 0' if minimum else '0 or more'}")
         check_number(self.price_per_hour, f"{self}: price_per_hour", 0)
         check_number(self.launch_failure, f"{self}: launch_failure", 0, 1)
         if self.limit is not None:
@@ -170,11 +170,11 @@ class NodeGroup:
     zone: str = ""
     all_or_nothing: bool = False
     utilization_threshold: float | None = None
-    unneeded_time: Span | None = None
-    unready_time: Span | None = None
+    unneeded_time: Duration | None = None
+    unready_time: Duration | None = None
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}")
+        check_field_types(self, f"{self}")
         if not isinstance(self.instance_type, InstanceType):
             raise InputError(f"{self}: instance_type={self.instance_type!r}; expected an InstanceType")
         check_integer(self.min_size, f"{self}: min_size", 0)
@@ -219,8 +219,8 @@ class NodeGroup:
         dict of str to str
             The labels. The platform is linux/amd64 unless the type or the group sets another.
         """
-        own = {GROUP_LABEL: self.name, TYPE_LABEL: self.instance_type.name, **self.labels}
-        labels = {**self.instance_type.labels, **own, **({ZONE: self.zone} if self.zone else {})}
+        group_labels = {GROUP_LABEL: self.name, TYPE_LABEL: self.instance_type.name, **self.labels}
+        labels = {**self.instance_type.labels, **group_labels, **({ZONE: self.zone} if self.zone else {})}
         for key, default in PLATFORM_LABELS.items():
             labels.setdefault(key, labels.get(f"beta.{key}", default))
             labels.setdefault(f"beta.{key}", labels[key])
@@ -261,21 +261,21 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
     >>> cluster_of([NodeGroup(name="web", instance_type=small, initial=3)])
     Cluster(3 nodes, 12 cores, 48 GiB)
     """
-    groups = listed(groups, "groups", "NodeGroups")
+    groups = expect_list(groups, "groups", "NodeGroups")
     check_groups(groups)
-    each = [group for group in groups for _ in range(group.first_size)]
+    node_groups = [group for group in groups for _ in range(group.first_size)]
     schema = ResourceSchema.of([name for group in groups for name in group.instance_type.resources])
     names = [f"{group.name}-{number}" for group in groups for number in range(group.first_size)]
-    labels = [group.node_labels() for group in each]
-    keys = dict.fromkeys(key for found in labels for key in found)
+    labels = [group.node_labels() for group in node_groups]
+    keys = dict.fromkeys(key for node_labels in labels for key in node_labels)
     allocatable = np.stack([group.instance_type.vector(schema) for group in groups], axis=1)
     return Cluster.of(
         names,
         allocatable.repeat([group.first_size for group in groups], axis=1),
         schema,
         # Every node has a hostname label, including those that join later.
-        labels={**{key: Codes.of([found.get(key) for found in labels]) for key in keys}, HOSTNAME: Codes.of(names)},
-        taints=Codes.of([group.node_taints() for group in each]),
+        labels={**{key: Codes.of([node_labels.get(key) for node_labels in labels]) for key in keys}, HOSTNAME: Codes.of(names)},
+        taints=Codes.of([group.node_taints() for group in node_groups]),
         source=f"node groups {', '.join(group.name for group in groups)}",
     )
 
@@ -285,51 +285,51 @@ def check_groups(groups: Sequence[NodeGroup]) -> None:
     if not groups:
         raise InputError("no node groups; expected at least one")
     names = []
-    least: dict[str, int] = {}
+    initial_counts: dict[str, int] = {}
     for group in groups:
         if not isinstance(group, NodeGroup):
             raise InputError(f"groups contains a {type(group).__name__}; expected a NodeGroup")
         names.append(group.name)
         if names.count(group.name) > 1:
             raise InputError(f"two node groups are named {group.name!r}; expected unique names")
-        NODES.check(sum(least.values()) + group.first_size, "all node groups together")
+        NODES.check(sum(initial_counts.values()) + group.first_size, "all node groups together")
         kind = group.instance_type
-        least[kind.name] = least.get(kind.name, 0) + group.first_size
-        if kind.limit is not None and least[kind.name] > kind.limit:
+        initial_counts[kind.name] = initial_counts.get(kind.name, 0) + group.first_size
+        if kind.limit is not None and initial_counts[kind.name] > kind.limit:
             raise InputError(
-                f"{group}: the groups start with {least[kind.name]} nodes of {kind}, above its limit of {kind.limit}"
+                f"{group}: the groups start with {initial_counts[kind.name]} nodes of {kind}, above its limit of {kind.limit}"
             )
 
 
-def told(one: InstanceType) -> str:
+def format_resources(instance_type: InstanceType) -> str:
     """Format a type's allocatable resources for display."""
-    return ", ".join(f"{format_amount(name, value)} {name}" for name, value in one.amounts().items())
+    return ", ".join(f"{format_amount(name, value)} {name}" for name, value in instance_type.amounts().items())
 
 
 def _distribution(table: Mapping[str, Any], where: str) -> Distribution:
     kind = table.get("kind")
     if not isinstance(kind, str) or kind not in DISTRIBUTIONS:
         raise InputError(f"{where}: kind={kind!r}; expected one of {', '.join(DISTRIBUTIONS)}")
-    made = DISTRIBUTIONS[kind]
-    known = [one.name for one in fields(made) if one.init]
-    given = {key: value for key, value in table.items() if key != "kind"}
-    for key in given:
+    constructor = DISTRIBUTIONS[kind]
+    known = [entry.name for entry in fields(constructor) if entry.init]
+    arguments = {key: value for key, value in table.items() if key != "kind"}
+    for key in arguments:
         if key not in known:
             raise InputError(f"{where}: {kind} has no parameter {key!r}; expected one of {', '.join(known)}")
     try:
-        found: Distribution = made(**given)
+        distribution: Distribution = constructor(**arguments)
     except (TypeError, InputError) as error:
         raise InputError(f"{where}: {error}") from error
-    return found
+    return distribution
 
 
-def _parsed_taints(one: InstanceType | NodeGroup) -> Taints:
-    wanted = 'strings such as "key=value:NoSchedule"'
-    texts = (one.taints,) if isinstance(one.taints, str) else listed(one.taints, f"{one}: taints", wanted)
+def _parsed_taints(owner: InstanceType | NodeGroup) -> Taints:
+    expected = 'strings such as "key=value:NoSchedule"'
+    texts = (owner.taints,) if isinstance(owner.taints, str) else expect_list(owner.taints, f"{owner}: taints", expected)
     for text in texts:
         if not isinstance(text, str):
-            raise InputError(f"{one}: invalid taint {text!r}; expected {TAINTS_WANTED}")
+            raise InputError(f"{owner}: invalid taint {text!r}; expected {TAINTS_EXPECTED}")
     try:
         return parse_taints(",".join(texts))
     except ValueError as error:
-        raise InputError(f"{one}: invalid taint {error.args[0]!r}; expected {TAINTS_WANTED}") from error
+        raise InputError(f"{owner}: invalid taint {error.args[0]!r}; expected {TAINTS_EXPECTED}") from error

@@ -9,18 +9,18 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.controller import STARTS, KarpenterConfig
+from k8slab.application.node_autoscaling.karpenter.controller import DEFAULT_START, KarpenterConfig
 from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.karpenter.pools import (
     BALANCED,
     CAPACITY_TYPE,
-    POLICIES,
+    CONSOLIDATION_POLICIES,
     UNDERUTILIZED,
     UNLIMITED,
-    Pool,
+    PoolConfig,
 )
-from k8slab.domain.api_parsing import check_kinds, listed, whole_of
+from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.karpenter import budgets
@@ -30,21 +30,21 @@ from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.disruption.evictor import daemon_pods, evicting, pods_of_kind
-from k8slab.simulation.distributions import Span
+from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor, pods_of_kind
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
-from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, catalogue_of
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, check_groups
-from k8slab.simulation.runtime.fast_forward import Stretch
+from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, is_integer
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.
-MOST_NODES: Final = 1_000_000
+MAX_GROUP_SIZE: Final = 1_000_000
 PREFERENCE_POLICIES: Final = ("Respect", "Ignore")
-_SPANS: Final = ("batch_idle", "batch_max", "poll", "validation", "registration")
+_DURATION_FIELDS: Final = ("batch_idle", "batch_max", "poll", "validation", "registration")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -73,10 +73,10 @@ class NodeBudget:
     nodes: str = "10%"
     reasons: Sequence[str] = ()
     schedule: str | None = None
-    duration: Span | None = None
+    duration: Duration | None = None
 
     def __post_init__(self) -> None:
-        for reason in listed(self.reasons, f"{self}: reasons", f"names from {', '.join(REASONS)}"):
+        for reason in expect_list(self.reasons, f"{self}: reasons", f"names from {', '.join(REASONS)}"):
             if reason not in REASONS:
                 raise UnknownName("reason", reason, REASONS, f"In {self}.")
         try:
@@ -99,10 +99,10 @@ class NodeBudget:
         k8slab.domain.node_autoscaling.karpenter.budgets.NodeBudget
             The budget, with its duration as a `timedelta`.
         """
-        lasts = None
+        duration = None
         if self.duration is not None:
-            lasts = timedelta(microseconds=duration_ns(self.duration, f"{self}: duration", least_ns=1000) // 1000)
-        return budgets.NodeBudget(str(self.nodes), tuple(self.reasons) or None, self.schedule, lasts)
+            duration = timedelta(microseconds=duration_ns(self.duration, f"{self}: duration", least_ns=1000) // 1000)
+        return budgets.NodeBudget(str(self.nodes), tuple(self.reasons) or None, self.schedule, duration)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -161,51 +161,51 @@ class NodePool:
     taints: str | Sequence[str] = ()
     zones: Sequence[str] = ()
     consolidation_policy: str = UNDERUTILIZED
-    consolidate_after: Span = 0
+    consolidate_after: Duration = 0
     balanced_k: float = BALANCED_K
     budgets: Sequence[NodeBudget | Mapping[str, Any]] = (NodeBudget(),)
-    expire_after: Span = "Never"
-    termination_grace_period: Span | None = None
+    expire_after: Duration = "Never"
+    termination_grace_period: Duration | None = None
     initial: Mapping[str, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}", initial={"general-4": 2}, limits={"cpu": 1000, "memory": "1000Gi"})
-        if self.consolidation_policy not in POLICIES:
-            raise UnknownName("consolidation policy", self.consolidation_policy, POLICIES, f"In {self}.")
+        check_field_types(self, f"{self}", initial={"general-4": 2}, limits={"cpu": 1000, "memory": "1000Gi"})
+        if self.consolidation_policy not in CONSOLIDATION_POLICIES:
+            raise UnknownName("consolidation policy", self.consolidation_policy, CONSOLIDATION_POLICIES, f"In {self}.")
         if self.balanced_k != BALANCED_K and self.consolidation_policy != BALANCED:
             raise InputError(f"{self}: balanced_k={self.balanced_k!r} requires consolidation_policy={BALANCED!r}")
         check_positive(self.balanced_k, f"{self}: balanced_k")
-        whole = is_integer(self.weight)
-        if not whole or not 0 <= self.weight <= 100:
+        is_int = is_integer(self.weight)
+        if not is_int or not 0 <= self.weight <= 100:
             raise InputError(f"{self}: weight={self.weight!r}; expected an integer from 0 to 100")
         for name, value in self.limits.items():
             if amount(name, value, f"{self}, limits, {name}") < 0:
                 raise InputError(f"{self}: limits, {name}={value!r} is negative; expected 0 or more")
-        _span(self, "consolidate_after", 0)
-        _span(self, "expire_after", 1)
+        _duration_or_never(self, "consolidate_after", 0)
+        _duration_or_never(self, "expire_after", 1)
         if self.termination_grace_period is not None:
             duration_ns(self.termination_grace_period, f"{self}: termination_grace_period")
         for name, count in self.initial.items():
-            whole_of(count, f"{self}: initial, {name}", 0, MOST_NODES)
-        listed(self.instance_types, f"{self}: instance_types", "InstanceTypes or their names", InstanceType | str)
-        listed(self.zones, f"{self}: zones", "zone names", str)
-        found = listed(self.budgets, f"{self}: budgets", "NodeBudgets or mappings of their arguments")
-        object.__setattr__(self, "budgets", tuple(self._budget(one) for one in found))
+            expect_integer(count, f"{self}: initial, {name}", 0, MAX_GROUP_SIZE)
+        expect_list(self.instance_types, f"{self}: instance_types", "InstanceTypes or their names", InstanceType | str)
+        expect_list(self.zones, f"{self}: zones", "zone names", str)
+        entries = expect_list(self.budgets, f"{self}: budgets", "NodeBudgets or mappings of their arguments")
+        object.__setattr__(self, "budgets", tuple(self._budget(entry) for entry in entries))
 
     def __str__(self) -> str:
         return f"node pool {self.name!r}"
 
-    def _budget(self, given: NodeBudget | Mapping[str, Any]) -> NodeBudget:
-        if isinstance(given, NodeBudget):
-            return given
-        if not isinstance(given, Mapping):
-            raise InputError(f"{self}: budgets contains {given!r}; expected a NodeBudget or a mapping of its arguments")
-        known = [one.name for one in fields(NodeBudget)]
-        for key in given:
+    def _budget(self, value: NodeBudget | Mapping[str, Any]) -> NodeBudget:
+        if isinstance(value, NodeBudget):
+            return value
+        if not isinstance(value, Mapping):
+            raise InputError(f"{self}: budgets contains {value!r}; expected a NodeBudget or a mapping of its arguments")
+        known = [entry.name for entry in fields(NodeBudget)]
+        for key in value:
             if key not in known:
                 raise UnknownName("key", str(key), known, f"In {self}, budgets.")
         try:
-            return NodeBudget(**given)
+            return NodeBudget(**value)
         except UnknownName:
             raise
         except InputError as error:
@@ -229,26 +229,26 @@ class NodePool:
         UnknownName
             If `initial` names a type that is not in `types`.
         """
-        known = [one.name for one in types]
+        known = [instance_type.name for instance_type in types]
         for name in self.initial:
             if name not in known:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
-        found = []
-        for one in types:
-            labels = {CAPACITY_TYPE: one.labels.get(CAPACITY_TYPE, "on-demand"), **self.labels, POOL_LABEL: self.name}
+        groups = []
+        for instance_type in types:
+            labels = {CAPACITY_TYPE: instance_type.labels.get(CAPACITY_TYPE, "on-demand"), **self.labels, POOL_LABEL: self.name}
             for number, zone in enumerate(self.zones or ("",)):
-                name = f"{self.name}.{one.name}{'.' + zone if zone else ''}"
+                name = f"{self.name}.{instance_type.name}{'.' + zone if zone else ''}"
                 # Initial nodes are spread evenly over the zones. The first zones get the remainder.
-                share, rest = divmod(self.initial.get(one.name, 0), len(self.zones) or 1)
-                found.append(
+                share, rest = divmod(self.initial.get(instance_type.name, 0), len(self.zones) or 1)
+                groups.append(
                     NodeGroup(
-                        name=name, instance_type=one, max_size=MOST_NODES, initial=share + (number < rest),
+                        name=name, instance_type=instance_type, max_size=MAX_GROUP_SIZE, initial=share + (number < rest),
                         labels=labels, taints=self.taints, zone=zone,
                     )
                 )  # fmt: skip
-        return tuple(found)
+        return tuple(groups)
 
-    def rules(self, schema: ResourceSchema) -> Pool:
+    def rules(self, schema: ResourceSchema) -> PoolConfig:
         """Convert the pool to the controller's configuration.
 
         Parameters
@@ -272,9 +272,9 @@ class NodePool:
                 raise UnknownName("resource", name, schema.names, f"In {self}, limits.")
             limits[schema.index(name)] = min(amount(name, value), UNLIMITED - 1)
         grace = self.termination_grace_period
-        return Pool(
-            self.name, limits, tuple(one.rule() for one in self.budgets if isinstance(one, NodeBudget)),
-            self.consolidation_policy, _span(self, "consolidate_after", 0), _span(self, "expire_after", 1),
+        return PoolConfig(
+            self.name, limits, tuple(entry.rule() for entry in self.budgets if isinstance(entry, NodeBudget)),
+            self.consolidation_policy, _duration_or_never(self, "consolidate_after", 0), _duration_or_never(self, "expire_after", 1),
             NEVER if grace is None else duration_ns(grace), float(self.balanced_k),
         )  # fmt: skip
 
@@ -335,26 +335,26 @@ class Karpenter:
 
     node_pools: Sequence[NodePool | Mapping[str, Any]] = field(default_factory=lambda: (NodePool(),))
     catalogue: InstanceCatalogue | str | None = None
-    batch_idle: Span = "1s"
-    batch_max: Span = "10s"
-    poll: Span = "10s"
-    validation: Span = "15s"
-    registration: Span = "15m"
+    batch_idle: Duration = "1s"
+    batch_max: Duration = "10s"
+    poll: Duration = "10s"
+    validation: Duration = "15s"
+    registration: Duration = "15m"
     spot_to_spot: bool = False
     preference_policy: str = "Respect"
     evict_bare_pods: bool = True
-    starts: str | datetime = STARTS
+    starts: str | datetime = DEFAULT_START
     name: str = "karpenter"
 
     def __post_init__(self) -> None:
-        check_kinds(self, f"{self}")
-        object.__setattr__(self, "node_pools", pools_of(self.node_pools, f"{self}"))
+        check_field_types(self, f"{self}")
+        object.__setattr__(self, "node_pools", parse_pools(self.node_pools, f"{self}"))
         if self.preference_policy not in PREFERENCE_POLICIES:
             raise UnknownName("preference policy", self.preference_policy, PREFERENCE_POLICIES, f"In {self}.")
-        for key in _SPANS:
+        for key in _DURATION_FIELDS:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "poll"))
         self.config()
-        object.__setattr__(self, "_groups", self._made_groups())
+        object.__setattr__(self, "_groups", self._build_groups())
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"
@@ -362,24 +362,24 @@ class Karpenter:
     @property
     def groups(self) -> tuple[NodeGroup, ...]:
         """One node group per pool, instance type and zone. Pass them to `cluster_of` to create a cluster."""
-        found: tuple[NodeGroup, ...] = self._groups  # type: ignore[attr-defined]  # set above: the dataclass is frozen
-        return found
+        groups: tuple[NodeGroup, ...] = self._groups  # type: ignore[attr-defined]  # set above: the dataclass is frozen
+        return groups
 
-    def _ordered(self) -> list[NodePool]:
+    def _ordered_pools(self) -> list[NodePool]:
         pools: Any = self.node_pools
         return sorted(pools, key=lambda pool: (-pool.weight, pool.name))
 
-    def _made_groups(self) -> tuple[NodeGroup, ...]:
-        types = catalogue_of(self.catalogue, f"{self}")
-        found: list[NodeGroup] = []
-        for pool in self._ordered():
+    def _build_groups(self) -> tuple[NodeGroup, ...]:
+        types = as_catalogue(self.catalogue, f"{self}")
+        groups: list[NodeGroup] = []
+        for pool in self._ordered_pools():
             try:
-                kinds = [types[one] if isinstance(one, str) else one for one in pool.instance_types or types.values()]
-                found += pool.groups(kinds)
-                check_groups(found)
+                pool_types = [types[entry] if isinstance(entry, str) else entry for entry in pool.instance_types or types.values()]
+                groups += pool.groups(pool_types)
+                check_groups(groups)
             except InputError as error:
                 raise InputError(f"{self}: {pool}: {error}") from error
-        return tuple(found)
+        return tuple(groups)
 
     def config(self) -> KarpenterConfig:
         """Convert the settings to the controller's configuration.
@@ -389,16 +389,16 @@ class Karpenter:
         KarpenterConfig
             The settings, with durations in ns.
         """
-        ns = {key: duration_ns(getattr(self, key)) for key in _SPANS}
+        ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         if ns["batch_idle"] > ns["batch_max"]:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
         return KarpenterConfig(
-            idle_ns=ns["batch_idle"], most_ns=ns["batch_max"], poll_ns=ns["poll"], validation_ns=ns["validation"],
+            idle_ns=ns["batch_idle"], max_ns=ns["batch_max"], poll_ns=ns["poll"], validation_ns=ns["validation"],
             registration_ns=ns["registration"], spot_to_spot=self.spot_to_spot,
-            heeds_preferences=self.preference_policy == "Respect", starts=self._date(),
+            respect_preferences=self.preference_policy == "Respect", starts=self._start_date(),
         )  # fmt: skip
 
-    def _date(self) -> datetime:
+    def _start_date(self) -> datetime:
         try:
             date = datetime.fromisoformat(self.starts) if isinstance(self.starts, str) else self.starts
             return date.replace(tzinfo=UTC) if date.tzinfo is None else date.astimezone(UTC)
@@ -423,71 +423,71 @@ class Karpenter:
         InputError
             If a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
         """
-        pools = self._ordered()
+        pools = self._ordered_pools()
         cloud = Cloud(world, self.groups)
-        evictor, pdbs = evicting(world)
-        pods = DisruptedPods(
+        evictor, pdbs = ensure_evictor(world)
+        pods = DisruptionClassifier(
             world.state, lambda rows: daemon_pods(world, rows), lambda rows: pods_of_kind(world, "StatefulSet", rows),
             bare_block=not self.evict_bare_pods,
         )  # fmt: skip
         world.calendar.add(cloud)
-        if isinstance(world.calendar.leaper, Stretch):
-            world.calendar.leaper.let_join(cloud)
+        if isinstance(world.calendar.fast_forwarder, FastForwarder):
+            world.calendar.fast_forwarder.add_cloud(cloud)
         world.parts["cloud"] = cloud
         names = [pool.name for pool in pools]
         return KarpenterLoop(
-            world.state, cloud, world.sink, world.policy, waiting=_unhelped(world),
+            world.state, cloud, world.sink, world.policy, unschedulable=_unschedulable_pods(world),
             pools=[pool.rules(world.state.schema) for pool in pools],
             pool_of=[names.index(group.labels[POOL_LABEL]) for group in self.groups],
             pods=pods, evictor=evictor, budgets=pdbs, config=self.config(), name=self.name,
         )  # fmt: skip
 
 
-def _unhelped(world: World) -> Callable[[], Ints]:
+def _unschedulable_pods(world: World) -> Callable[[], Ints]:
     """Return a function that lists the unschedulable pods without a nominated node.
 
     The function returns the same array object for as long as the scheduler's list is unchanged.
     """
-    listed = found = world.scheduler.waiting_rows
+    source = unnominated = world.scheduler.waiting_rows
 
-    def waiting() -> Ints:
-        nonlocal listed, found
-        if world.scheduler.waiting_rows is not listed:
-            listed = world.scheduler.waiting_rows
-            found = listed[world.state.pod_nominated[listed] < 0]
-        return found
+    def unschedulable() -> Ints:
+        nonlocal source, unnominated
+        if world.scheduler.waiting_rows is not source:
+            source = world.scheduler.waiting_rows
+            unnominated = source[world.state.pod_nominated[source] < 0]
+        return unnominated
 
-    return waiting
+    return unschedulable
 
 
-def pools_of(given: Sequence[NodePool | Mapping[str, Any]], where: str) -> tuple[NodePool, ...]:
+def parse_pools(entries: Sequence[NodePool | Mapping[str, Any]], where: str) -> tuple[NodePool, ...]:
     """Return the pools, with mappings converted to `NodePool`. They must be non-empty and uniquely named."""
-    known = [one.name for one in fields(NodePool)]
-    found: list[NodePool] = []
-    for one in listed(given, f"{where}: node_pools", "NodePools or mappings of their arguments"):
-        if isinstance(one, NodePool):
-            found.append(one)
+    known = [entry.name for entry in fields(NodePool)]
+    pools: list[NodePool] = []
+    for entry in expect_list(entries, f"{where}: node_pools", "NodePools or mappings of their arguments"):
+        if isinstance(entry, NodePool):
+            pools.append(entry)
             continue
-        if not isinstance(one, Mapping):
-            raise InputError(f"{where}: node_pools contains {one!r}; expected a NodePool or a mapping")
-        for key in one:
+        if not isinstance(entry, Mapping):
+            raise InputError(f"{where}: node_pools contains {entry!r}; expected a NodePool or a mapping")
+        for key in entry:
             if key not in known:
-                raise UnknownName("key", str(key), known, f"In {where}, node pool {one.get('name', 'default')!r}.")
+                raise UnknownName("key", str(key), known, f"In {where}, node pool {entry.get('name', 'default')!r}.")
         try:
-            found.append(NodePool(**one))
+            pools.append(NodePool(**entry))
         except UnknownName:
             raise
         except InputError as error:
             raise InputError(f"{where}: {error}") from error
-    if not found:
+    if not pools:
         raise InputError(f"{where}: no node pools; expected at least one")
-    names = [one.name for one in found]
+    names = [entry.name for entry in pools]
     for name in names:
         if names.count(name) > 1:
             raise InputError(f"{where}: two node pools are named {name!r}; expected unique names")
-    return tuple(found)
+    return tuple(pools)
 
 
-def _span(pool: NodePool, key: str, least_ns: int) -> int:
+def _duration_or_never(pool: NodePool, key: str, min_ns: int) -> int:
     value = getattr(pool, key)
-    return NEVER if value == "Never" else duration_ns(value, f"{pool}: {key}", least_ns=least_ns)
+    return NEVER if value == "Never" else duration_ns(value, f"{pool}: {key}", least_ns=min_ns)

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from k8slab.application.pod_autoscaling.horizontal_rules import METRIC_TYPES
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
 from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
-from k8slab.domain.api_parsing import check_kinds, listed, whole_of
+from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.pod_autoscaling.horizontal.values import (
@@ -29,7 +29,7 @@ from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.simulation.disruption.descheduling import Descheduler
-from k8slab.simulation.distributions import Span
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.pod_autoscaling.hpa_manifest import (
@@ -38,7 +38,7 @@ from k8slab.simulation.pod_autoscaling.hpa_manifest import (
     policy_arguments,
     rules_arguments,
 )
-from k8slab.simulation.pod_autoscaling.metrics import Series, SimulatedMetrics, Source
+from k8slab.simulation.pod_autoscaling.metrics import MetricSource, Series, SimulatedMetrics
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler, build_vertical
 from k8slab.simulation.runtime.world import World
@@ -100,42 +100,42 @@ class Metric:
     utilization: float | None = None
     average: Quantity | None = None
     value: Quantity | None = None
-    source: Series | Source | Quantity | Mapping[str, Any] | None = None
+    source: Series | MetricSource | Quantity | Mapping[str, Any] | None = None
 
     def __post_init__(self) -> None:
         if self.kind not in METRIC_TYPES:
             raise UnknownName("metric kind", self.kind, METRIC_TYPES)
         allowed = _TARGETS[self.kind]
-        given = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
-        if len(given) != 1 or given[0] not in allowed:
-            told = ", ".join(f"{name}={getattr(self, name)!r}" for name in given) or "no target"
-            raise InputError(f"{self.kind} metric: got {told}; expected exactly one of {', '.join(allowed)}")
+        targets = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
+        if len(targets) != 1 or targets[0] not in allowed:
+            received = ", ".join(f"{name}={getattr(self, name)!r}" for name in targets) or "no target"
+            raise InputError(f"{self.kind} metric: got {received}; expected exactly one of {', '.join(allowed)}")
         custom = self.kind not in ("Resource", "ContainerResource")
         if custom and (not self.name or self.source is None):
             raise InputError(f"{self.kind} metric: name={self.name!r}, source={self.source!r}; both are required")
         if isinstance(self.source, Mapping):
-            object.__setattr__(self, "source", _made(Series, self.source, "source"))
+            object.__setattr__(self, "source", _coerce(Series, self.source, "source"))
         self.spec()
 
     def spec(self) -> MetricSpec:
         """Return the metric as a `MetricSpec`."""
-        (given,) = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
+        (target_key,) = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         resource = self.resource if self.kind in ("Resource", "ContainerResource") else ""
         return MetricSpec(
-            self.kind, _TARGET_TYPES[given], self._target(given, resource), resource, self.container or None, self.name
+            self.kind, _TARGET_TYPES[target_key], self._target(target_key, resource), resource, self.container or None, self.name
         )
 
-    def _target(self, given: str, resource: str) -> int:
-        value = getattr(self, given)
-        if given == "utilization":
+    def _target(self, target_key: str, resource: str) -> int:
+        value = getattr(self, target_key)
+        if target_key == "utilization":
             if not is_number(value) or value % 1 != 0:
                 raise InputError(f"{self.kind} metric: utilization={value!r}; expected a whole percentage")
             return int(value)
         if resource:
-            return amount(resource, value, given) * (1 if resource == CPU else _MILLI)
-        return round_up(parse_quantity(value, given) * _MILLI)
+            return amount(resource, value, target_key) * (1 if resource == CPU else _MILLI)
+        return round_up(parse_quantity(value, target_key) * _MILLI)
 
-    def reader(self) -> Source:
+    def reader(self) -> MetricSource:
         """Return the source as a function of the time in ns."""
         source: Any = self.source
         return source if callable(source) else Series(source)
@@ -157,14 +157,14 @@ class Policy:
 
     type: str
     value: int
-    period: Span
+    period: Duration
 
     def rule(self) -> ScalingPolicy:
         """Return the policy as a `ScalingPolicy`. Raises InputError if it is invalid."""
         period = _seconds(self.period, "period")
         if not 1 <= period <= 1800:
             raise InputError(f"policy {self.type}: period={self.period!r}; expected 1s to 30m")
-        return ScalingPolicy(self.type, whole_of(self.value, f"policy {self.type}: value", 1, 2**31 - 1), period)
+        return ScalingPolicy(self.type, expect_integer(self.value, f"policy {self.type}: value", 1, 2**31 - 1), period)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -185,15 +185,15 @@ class ScalingBehavior:
         The relative deviation from the target that causes no scaling. The default is the `tolerance` flag.
     """
 
-    window: Span | None = None
+    window: Duration | None = None
     select: str = "Max"
     policies: Sequence[Policy | Mapping[str, Any]] | None = None
     tolerance: float | None = None
 
     def __post_init__(self) -> None:
         if self.policies is not None:
-            policies = listed(self.policies, "policies", "Policy objects or mappings")
-            _set(self, "policies", tuple(_made(Policy, one, "policies", policy_arguments) for one in policies))
+            policies = expect_list(self.policies, "policies", "Policy objects or mappings")
+            _set(self, "policies", tuple(_coerce(Policy, policy, "policies", policy_arguments) for policy in policies))
 
     def rules(self) -> ScalingRules:
         """Convert to the controller's representation.
@@ -216,8 +216,8 @@ class ScalingBehavior:
         policies: Any = self.policies
         if policies == () and self.select != "Disabled":
             raise InputError("policies=[]; expected at least one policy, or select='Disabled' to prevent scaling")
-        made = None if policies is None else tuple(one.rule() for one in policies)
-        return ScalingRules(window, self.select, made, self.tolerance)
+        rules = None if policies is None else tuple(policy.rule() for policy in policies)
+        return ScalingRules(window, self.select, rules, self.tolerance)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -240,11 +240,11 @@ class AutoscalerFlags:
         An unready pod whose readiness last changed within this time of its start is treated as never ready.
     """
 
-    period: Span = "15s"
+    period: Duration = "15s"
     tolerance: float = 0.1
-    downscale_stabilization: Span = "5m"
-    cpu_initialization: Span = "5m"
-    initial_readiness_delay: Span = "30s"
+    downscale_stabilization: Duration = "5m"
+    cpu_initialization: Duration = "5m"
+    initial_readiness_delay: Duration = "30s"
 
     def __post_init__(self) -> None:
         duration_ns(self.period, "flags, period", least_ns=1)
@@ -309,18 +309,18 @@ class HorizontalAutoscaler:
 
     def __post_init__(self) -> None:
         _set(self, "name", self.name or self.deployment)
-        check_kinds(self, f"{self}")
-        _whole_bounds(self)
-        with _named(self):
+        check_field_types(self, f"{self}")
+        _check_replica_bounds(self)
+        with _error_context(self):
             if not self.metrics:
                 raise InputError("metrics is empty; expected at least one metric")
-            metrics = listed(self.metrics, "metrics", "Metric objects or mappings")
-            _set(self, "metrics", tuple(_made(Metric, one, "metrics", metric_arguments) for one in metrics))
+            metrics = expect_list(self.metrics, "metrics", "Metric objects or mappings")
+            _set(self, "metrics", tuple(_coerce(Metric, item, "metrics", metric_arguments) for item in metrics))
             self._split_behavior()
-            for side in ("scale_up", "scale_down"):
-                if getattr(self, side) is not None:
-                    _set(self, side, _made(ScalingBehavior, getattr(self, side), side, rules_arguments))
-            _set(self, "flags", _made(AutoscalerFlags, self.flags, "flags"))
+            for direction in ("scale_up", "scale_down"):
+                if getattr(self, direction) is not None:
+                    _set(self, direction, _coerce(ScalingBehavior, getattr(self, direction), direction, rules_arguments))
+            _set(self, "flags", _coerce(AutoscalerFlags, self.flags, "flags"))
             self.hpa()
         for metric in self._metrics:
             if metric.kind == "ContainerResource" and metric.container != self.deployment:
@@ -340,15 +340,15 @@ class HorizontalAutoscaler:
             return
         if self.scale_up is not None or self.scale_down is not None:
             raise InputError("behavior cannot be combined with scale_up or scale_down. Remove one of them.")
-        for side, rules in behavior_arguments(self.behavior).items():
-            _set(self, side, rules)
+        for direction, rules in behavior_arguments(self.behavior).items():
+            _set(self, direction, rules)
         _set(self, "behavior", None)
 
     def hpa(self) -> HorizontalPodAutoscaler:
         """Return the spec as a `HorizontalPodAutoscaler`, which `KubernetesOrchestrator.autoscale` accepts."""
         flags: Any = self.flags
-        sides: list[Any] = [self.scale_up, self.scale_down]
-        up, down = (None if side is None else side.rules() for side in sides)
+        directions: list[Any] = [self.scale_up, self.scale_down]
+        up, down = (None if direction is None else direction.rules() for direction in directions)
         behavior = None
         if up is not None or down is not None:
             stabilization = duration_ns(flags.downscale_stabilization) // SECOND_NS
@@ -376,7 +376,7 @@ class HorizontalAutoscaler:
         ControllerPort
             The controller, which the caller adds to the calendar.
         """
-        return _horizontal([self], world, self.name)
+        return _build_horizontal([self], world, self.name)
 
 
 @dataclass(frozen=True)
@@ -418,16 +418,16 @@ class ThresholdAutoscaler:
     max_replicas: int = 10
     target_cpu: float = 70.0
     target_memory: float = 80.0
-    scale_up_cooldown: Span = "60s"
-    scale_down_cooldown: Span = "300s"
-    period: Span = "15s"
+    scale_up_cooldown: Duration = "60s"
+    scale_down_cooldown: Duration = "300s"
+    period: Duration = "15s"
     name: str = ""
 
     def __post_init__(self) -> None:
         _set(self, "name", self.name or self.deployment)
-        check_kinds(self, f"{self}")
-        _whole_bounds(self)
-        with _named(self):
+        check_field_types(self, f"{self}")
+        _check_replica_bounds(self)
+        with _error_context(self):
             for key in ("scale_up_cooldown", "scale_down_cooldown"):
                 duration_ns(getattr(self, key), key)
             duration_ns(self.period, "period", least_ns=1)
@@ -461,7 +461,7 @@ class ThresholdAutoscaler:
         ControllerPort
             The controller, which the caller adds to the calendar.
         """
-        return _threshold([self], world, self.name)
+        return _build_threshold([self], world, self.name)
 
 
 Autoscaler = (
@@ -478,91 +478,91 @@ def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
     Raises InputError for duplicate names or an item that is not an autoscaler, and UnknownName if a Deployment does not
     exist.
     """
-    names = [getattr(one, "name", None) for one in autoscalers]
-    for one in autoscalers:
-        if not isinstance(one, Autoscaler):
+    names = [getattr(scaler, "name", None) for scaler in autoscalers]
+    for scaler in autoscalers:
+        if not isinstance(scaler, Autoscaler):
             raise InputError(
-                f"autoscalers contains a {type(one).__name__}; expected HorizontalAutoscaler, ThresholdAutoscaler, "
+                f"autoscalers contains a {type(scaler).__name__}; expected HorizontalAutoscaler, ThresholdAutoscaler, "
                 "ClusterAutoscaler, Karpenter, VerticalAutoscaler or Descheduler"
             )
-        if names.count(one.name) > 1:
-            raise InputError(f"two autoscalers are named {one.name!r}; expected unique names")
-    horizontal = _grouped([one for one in autoscalers if isinstance(one, HorizontalAutoscaler)], lambda one: one.flags)
-    threshold = _grouped([one for one in autoscalers if isinstance(one, ThresholdAutoscaler)], lambda one: one.period)
+        if names.count(scaler.name) > 1:
+            raise InputError(f"two autoscalers are named {scaler.name!r}; expected unique names")
+    horizontal = _group_by([scaler for scaler in autoscalers if isinstance(scaler, HorizontalAutoscaler)], lambda scaler: scaler.flags)
+    threshold = _group_by([scaler for scaler in autoscalers if isinstance(scaler, ThresholdAutoscaler)], lambda scaler: scaler.period)
     for number, group in enumerate(horizontal, start=1):
-        world.calendar.add(_horizontal(group, world, _numbered("horizontal-autoscaler", number)))
-    for number, slow in enumerate(threshold, start=1):
-        world.calendar.add(_threshold(slow, world, _numbered("threshold-autoscaler", number)))
-    sized = [one for one in autoscalers if isinstance(one, VerticalAutoscaler)]
+        world.calendar.add(_build_horizontal(group, world, _numbered("horizontal-autoscaler", number)))
+    for number, threshold_group in enumerate(threshold, start=1):
+        world.calendar.add(_build_threshold(threshold_group, world, _numbered("threshold-autoscaler", number)))
+    sized = [scaler for scaler in autoscalers if isinstance(scaler, VerticalAutoscaler)]
     if sized:
         world.calendar.add(build_vertical(sized, world))
-    of_nodes = [one for one in autoscalers if isinstance(one, ClusterAutoscaler | Karpenter)]
-    if len(of_nodes) > 1:
-        raise InputError(f"got {len(of_nodes)} node autoscalers; expected one that manages all node groups")
-    for each in of_nodes:
-        world.calendar.add(each.build(world))
-    for again in (one for one in autoscalers if isinstance(one, Descheduler)):
-        world.calendar.add(again.build(world))
+    node_scalers = [scaler for scaler in autoscalers if isinstance(scaler, ClusterAutoscaler | Karpenter)]
+    if len(node_scalers) > 1:
+        raise InputError(f"got {len(node_scalers)} node autoscalers; expected one that manages all node groups")
+    for node_scaler in node_scalers:
+        world.calendar.add(node_scaler.build(world))
+    for descheduler in (scaler for scaler in autoscalers if isinstance(scaler, Descheduler)):
+        world.calendar.add(descheduler.build(world))
 
 
 def _numbered(name: str, number: int) -> str:
     return name if number == 1 else f"{name}-{number}"
 
 
-def _grouped(autoscalers: Sequence[T], key: Callable[[T], Any]) -> list[list[T]]:
+def _group_by(autoscalers: Sequence[T], key: Callable[[T], Any]) -> list[list[T]]:
     groups: dict[Any, list[T]] = {}
-    for one in autoscalers:
-        groups.setdefault(key(one), []).append(one)
+    for scaler in autoscalers:
+        groups.setdefault(key(scaler), []).append(scaler)
     return list(groups.values())
 
 
-def _horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World, name: str) -> ControllerPort:
+def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World, name: str) -> ControllerPort:
     workloads = []
-    for one in autoscalers:
-        _check_deployment(one, world)
-        hpa = one.hpa()
+    for scaler in autoscalers:
+        _check_deployment(scaler, world)
+        hpa = scaler.hpa()
         # Prefix metric names with the autoscaler's name, so that two autoscalers can use the same metric name.
-        specs = tuple(replace(m, name=f"{one.name}/{m.name}") if m.name else m for m in hpa.metrics)
-        workloads.append(ScaledWorkload(one.name, one.deployment, replace(hpa, metrics=specs)))
+        specs = tuple(replace(m, name=f"{scaler.name}/{m.name}") if m.name else m for m in hpa.metrics)
+        workloads.append(ScaledWorkload(scaler.name, scaler.deployment, replace(hpa, metrics=specs)))
     sources = {
-        f"{one.name}/{metric.name}": metric.reader() for one in autoscalers for metric in one._metrics if metric.name
+        f"{scaler.name}/{metric.name}": metric.reader() for scaler in autoscalers for metric in scaler._metrics if metric.name
     }
     flags: Any = autoscalers[0].flags
     period_ns = duration_ns(flags.period)
     record = ScalingRecord(
-        [one.name for one in autoscalers],
-        [one.deployment for one in autoscalers],
-        [one.hpa().metrics for one in autoscalers],
+        [scaler.name for scaler in autoscalers],
+        [scaler.deployment for scaler in autoscalers],
+        [scaler.hpa().metrics for scaler in autoscalers],
         world.until_ns,
         period_ns,
     )
     world.parts.setdefault("scaling", []).append(record)
     return HorizontalScaler(
-        world.state, world.workloads, _metrics(world, sources), world.sink, workloads, config=flags.config(),
-        period_ns=period_ns, watch=record.horizontal, forget=record.forget, name=name,
+        world.state, world.workloads, _build_metrics(world, sources), world.sink, workloads, config=flags.config(),
+        period_ns=period_ns, on_sync=record.record_horizontal, on_rollback=record.roll_back, name=name,
     )  # fmt: skip
 
 
-def _threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
-    for one in autoscalers:
-        _check_deployment(one, world)
+def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
+    for scaler in autoscalers:
+        _check_deployment(scaler, world)
     period_ns = duration_ns(autoscalers[0].period)
     targets = [
-        (MetricSpec("Resource", "Utilization", round(one.target_cpu), "cpu"),
-         MetricSpec("Resource", "Utilization", round(one.target_memory), "memory"))
-        for one in autoscalers
+        (MetricSpec("Resource", "Utilization", round(scaler.target_cpu), "cpu"),
+         MetricSpec("Resource", "Utilization", round(scaler.target_memory), "memory"))
+        for scaler in autoscalers
     ]  # fmt: skip
     record = ScalingRecord(
-        [one.name for one in autoscalers], [one.deployment for one in autoscalers], targets, world.until_ns, period_ns
+        [scaler.name for scaler in autoscalers], [scaler.deployment for scaler in autoscalers], targets, world.until_ns, period_ns
     )
     world.parts.setdefault("scaling", []).append(record)
     return ThresholdScaler(
-        world.state, world.workloads, _metrics(world, {}), world.sink, [one.config() for one in autoscalers],
-        period_ns=period_ns, watch=record.threshold, name=name,
+        world.state, world.workloads, _build_metrics(world, {}), world.sink, [scaler.config() for scaler in autoscalers],
+        period_ns=period_ns, on_sync=record.record_threshold, name=name,
     )  # fmt: skip
 
 
-def _metrics(world: World, sources: Mapping[str, Source]) -> SimulatedMetrics:
+def _build_metrics(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMetrics:
     workloads = world.workloads
     return SimulatedMetrics(
         world.state, world.usage, world.kubelets, sources, lambda: workloads.names,
@@ -570,39 +570,39 @@ def _metrics(world: World, sources: Mapping[str, Source]) -> SimulatedMetrics:
     )  # fmt: skip
 
 
-def _check_deployment(one: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:
+def _check_deployment(scaler: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:
     workloads = world.workloads
     deployments = [name for n, name in enumerate(workloads.names) if workloads.spec(n).kind == "Deployment"]
-    if one.deployment not in deployments:
-        raise UnknownName("deployment", one.deployment, deployments, f"In {one}.")
+    if scaler.deployment not in deployments:
+        raise UnknownName("deployment", scaler.deployment, deployments, f"In {scaler}.")
 
 
 @contextmanager
-def _named(one: object) -> Iterator[None]:
+def _error_context(scaler: object) -> Iterator[None]:
     """Prefix any InputError with the autoscaler's name."""
     try:
         yield
     except InputError as error:
-        raise InputError(f"{one}: {error}") from error
+        raise InputError(f"{scaler}: {error}") from error
 
 
-def _whole_bounds(one: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
-    least, most = one.min_replicas, one.max_replicas
-    for key, value, lowest in (("min_replicas", least, 0), ("max_replicas", most, 1)):
-        check_integer(value, f"{one}: {key}", lowest)
-    REPLICAS.check(least, f"{one}: min_replicas")
-    if least > most:
-        raise InputError(f"{one}: min_replicas={least} is above max_replicas={most}")
+def _check_replica_bounds(scaler: HorizontalAutoscaler | ThresholdAutoscaler) -> None:
+    minimum, maximum = scaler.min_replicas, scaler.max_replicas
+    for key, value, lowest in (("min_replicas", minimum, 0), ("max_replicas", maximum, 1)):
+        check_integer(value, f"{scaler}: {key}", lowest)
+    REPLICAS.check(minimum, f"{scaler}: min_replicas")
+    if minimum > maximum:
+        raise InputError(f"{scaler}: min_replicas={minimum} is above max_replicas={maximum}")
 
 
-def _made(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
+def _coerce(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
     """Return `value` as an instance of `kind`, converting a mapping. Raises UnknownName for an unknown key."""
     if isinstance(value, kind):
         return value
     if not isinstance(value, Mapping):
         raise InputError(f"{where}: {value!r}; expected a {kind.__name__} or a mapping of its arguments")
     value = translate(value)
-    known = [one.name for one in fields(kind)]  # type: ignore[arg-type]
+    known = [item.name for item in fields(kind)]  # type: ignore[arg-type]
     for key in value:
         if key not in known:
             raise UnknownName("key", str(key), known, f"In {where}.")
@@ -612,12 +612,12 @@ def _made(kind: type[T], value: Any, where: str, translate: Callable[[Table], Ta
         raise InputError(f"{where}: {error}") from error
 
 
-def _set(one: object, key: str, value: object) -> None:
-    object.__setattr__(one, key, value)
+def _set(instance: object, key: str, value: object) -> None:
+    object.__setattr__(instance, key, value)
 
 
-def _seconds(span: Span, where: str) -> int:
-    whole, rest = divmod(duration_ns(span, where), SECOND_NS)
+def _seconds(span: Duration, where: str) -> int:
+    seconds, rest = divmod(duration_ns(span, where), SECOND_NS)
     if rest:
         raise InputError(f"{where}={span!r}; expected whole seconds, as in Kubernetes")
-    return whole
+    return seconds

@@ -47,8 +47,8 @@ def autoscaler_arguments(spec: Table) -> dict[str, Any]:
 
 def behavior_arguments(behavior: object) -> dict[str, Any]:
     """Return `scale_up` and `scale_down` for spec.behavior. An omitted direction has the default rules."""
-    given = _table(behavior, "behavior", (*_DIRECTIONS, *_DIRECTIONS.values()))
-    return {"scale_up": {}, "scale_down": {}, **_rename(given, **_DIRECTIONS)}
+    specified = _table(behavior, "behavior", (*_DIRECTIONS, *_DIRECTIONS.values()))
+    return {"scale_up": {}, "scale_down": {}, **_rename(specified, **_DIRECTIONS)}
 
 
 def rules_arguments(rules: Table) -> dict[str, Any]:
@@ -96,12 +96,12 @@ def metric_arguments(metric: Table) -> dict[str, Any]:
 def _target(value: object, where: str) -> dict[str, Any]:
     target = _table(value, where, ("type", *(key for key, _ in _TARGETS.values())))
     # For Object metrics, API servers print value: "0" next to averageValue.
-    given = [kind for kind, (key, _) in _TARGETS.items() if target.get(key) not in (None, 0, "0")]
-    kind = str(target.get("type", given[0] if given else "Utilization"))
+    specified = [kind for kind, (key, _) in _TARGETS.items() if target.get(key) not in (None, 0, "0")]
+    kind = str(target.get("type", specified[0] if specified else "Utilization"))
     if kind not in _TARGETS:
         raise UnknownName("target type", kind, _TARGETS, f"In {where}.")
     key, argument = _TARGETS[kind]
-    if given != [kind]:
+    if specified != [kind]:
         raise InputError(f"{where}: type {kind!r} requires a positive {key} and no other amount")
     return {argument: target[key]}
 

@@ -16,8 +16,8 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError, PluginError
-from k8slab.kernels.pod_autoscaling.horizontal_columns import Sources
-from k8slab.simulation.distributions import Span
+from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
@@ -45,8 +45,8 @@ class Series:
 
     mean: Quantity
     swing: float = 0.0
-    peak: Span = "14h"
-    period: Span = "24h"
+    peak: Duration = "14h"
+    period: Duration = "24h"
 
     def __post_init__(self) -> None:
         if parse_quantity(self.mean, "series, mean") < 0:
@@ -58,12 +58,12 @@ class Series:
 
     def __call__(self, now_ns: int) -> float:
         """Return the value at `now_ns`."""
-        turn = (now_ns - duration_ns(self.peak)) % duration_ns(self.period) / duration_ns(self.period)
-        return float(parse_quantity(self.mean)) * (1 + self.swing * math.cos(2 * math.pi * turn))
+        cycle = (now_ns - duration_ns(self.peak)) % duration_ns(self.period) / duration_ns(self.period)
+        return float(parse_quantity(self.mean)) * (1 + self.swing * math.cos(2 * math.pi * cycle))
 
 
 # Maps a time in ns to the value of a custom metric, or to None if the metric is unavailable.
-Source = Callable[[int], float | None]
+MetricSource = Callable[[int], float | None]
 
 
 class SimulatedMetrics:
@@ -84,26 +84,26 @@ class SimulatedMetrics:
         state: ClusterStatePort,
         usage: PodUsage,
         kubelets: Kubelets,
-        sources: Mapping[str, Source],
+        sources: Mapping[str, MetricSource],
         workloads: Callable[[], tuple[str, ...]],
-        nodes_break: Callable[[], bool],
+        has_node_faults: Callable[[], bool],
     ) -> None:
         self._state = state
         self._usage = usage
         self._kubelets = kubelets
         self._sources = dict(sources)
         self._workloads = workloads
-        self._nodes_break = nodes_break
+        self._has_node_faults = has_node_faults
 
     def resources(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> tuple[Ints, Ints]:
         at_ns = now_ns - now_ns % RESOLUTION_NS
-        return self._usage.of(pod_rows, resources, at_ns), self._taken(pod_rows, at_ns)
+        return self._usage.by_resource(pod_rows, resources, at_ns), self._sample_times(pod_rows, at_ns)
 
     @property
     def outages(self) -> int:
-        return self._kubelets.turns
+        return self._kubelets.outage_transitions
 
-    def sources(self, owners: Ints, resources: Sequence[int]) -> Sources:
+    def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
         return self._usage.sources(owners, resources, self._kubelets.nodes_down, RESOLUTION_NS)
 
     def containers(self, container: str, pod_rows: Ints, resource: int, now_ns: int) -> tuple[Ints, Ints, Ints]:
@@ -117,8 +117,8 @@ class SimulatedMetrics:
         at_ns = now_ns - now_ns % RESOLUTION_NS
         (total,) = self.values(name, at_ns)
         ready = self._state.pod_ready_ns[pod_rows] <= at_ns
-        each = total // max(int(ready.sum()), 1)
-        return np.where(ready, each, 0), self._taken(pod_rows, at_ns)
+        per_pod = total // max(int(ready.sum()), 1)
+        return np.where(ready, per_pod, 0), self._sample_times(pod_rows, at_ns)
 
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
         value = self._sources[name](now_ns)
@@ -132,15 +132,15 @@ class SimulatedMetrics:
 
     def steady_until_ns(self, now_ns: int) -> int:
         swings = any(load.swing for load in self._usage.loads_by_owner.values())
-        varies = any(not (isinstance(one, Series) and not one.swing) for one in self._sources.values())
+        varies = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
-        return now_ns if swings or varies or self._nodes_break() else NEVER
+        return now_ns if swings or varies or self._has_node_faults() else NEVER
 
-    def _taken(self, pod_rows: Ints, at_ns: int) -> Ints:
-        from k8slab.kernels.pod_autoscaling.pod_usage import when_sampled
+    def _sample_times(self, pod_rows: Ints, at_ns: int) -> Ints:
+        from k8slab.kernels.pod_autoscaling.pod_usage import sample_times
 
         taken_ns = np.empty(len(pod_rows), dtype=np.int64)
-        when_sampled(
+        sample_times(
             pod_rows, self._state.pod_node, self._state.pod_runs_ns, self._kubelets.nodes_down, at_ns, RESOLUTION_NS,
             taken_ns,
         )  # fmt: skip

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.pod_autoscaling.horizontal_quantities import metric_label
-from k8slab.application.pod_autoscaling.horizontal_scaler import Sync
+from k8slab.application.pod_autoscaling.horizontal_scaler import HpaSync
 from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdSync
 from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricSpec
@@ -45,22 +45,22 @@ class ScalingRecord:
         self._replicas: list[npt.NDArray[np.int32]] = []
         self._values: list[npt.NDArray[np.float64]] = []
 
-    def horizontal(self, sync: Sync) -> None:
+    def record_horizontal(self, sync: HpaSync) -> None:
         """Record a sync of a `HorizontalScaler`."""
         if sync.time_ns >= self._next_ns:
             verdict = sync.verdict
-            seen = np.where(self._relative, verdict.utilization, verdict.usage).astype(np.float64)
-            seen[verdict.wanted < 0] = np.nan
-            self._add(sync.time_ns, sync.spec, verdict.desired, sync.ready, seen)
+            observed = np.where(self._relative, verdict.utilization, verdict.usage).astype(np.float64)
+            observed[verdict.proposal < 0] = np.nan
+            self._add(sync.time_ns, sync.spec, verdict.desired, sync.ready, observed)
 
-    def forget(self, from_ns: int) -> None:
+    def roll_back(self, from_ns: int) -> None:
         """Discard the samples at or after `from_ns`, because their syncs were rolled back."""
         while self._times and self._times[-1] >= from_ns:
-            for notes in (self._times, self._replicas, self._values):
-                notes.pop()
+            for series in (self._times, self._replicas, self._values):
+                series.pop()
         self._next_ns = (self._times[-1] // self._every_ns + 1) * self._every_ns if self._times else 0
 
-    def threshold(self, sync: ThresholdSync) -> None:
+    def record_threshold(self, sync: ThresholdSync) -> None:
         """Record a sync of a `ThresholdScaler`."""
         if sync.time_ns >= self._next_ns:
             self._add(sync.time_ns, sync.spec, sync.spec, sync.ready, np.stack([sync.cpu, sync.memory], axis=1).ravel())
@@ -68,8 +68,8 @@ class ScalingRecord:
     def columns(self) -> dict[str, npt.NDArray[Any]]:
         """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
         times, count = len(self._times), len(self._flat)
-        of = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
-        replicas = np.array(self._replicas, dtype=np.int64).reshape(times, 3, len(self.autoscalers))[:, :, of]
+        owner = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
+        replicas = np.array(self._replicas, dtype=np.int64).reshape(times, 3, len(self.autoscalers))[:, :, owner]
         scale = np.array([_scale(metric) for metric in self._flat])
 
         def each(values: Sequence[str | float]) -> npt.NDArray[Any]:
@@ -77,14 +77,14 @@ class ScalingRecord:
 
         return {
             "time_ns": np.repeat(np.array(self._times, dtype=np.int64), count),
-            "autoscaler": each([self.autoscalers[h] for h in of]),
-            "workload": each([self.workloads[h] for h in of]),
+            "autoscaler": each([self.autoscalers[h] for h in owner]),
+            "workload": each([self.workloads[h] for h in owner]),
             "replicas": replicas[:, 0].ravel(),
             "desired": replicas[:, 1].ravel(),
             "ready": replicas[:, 2].ravel(),
             "metric": each([metric_label(metric) for metric in self._flat]),
             "value": (np.array(self._values).reshape(times, count) / scale).ravel(),
-            "target": each([metric.target / one for metric, one in zip(self._flat, scale.tolist(), strict=True)]),
+            "target": each([metric.target / divisor for metric, divisor in zip(self._flat, scale.tolist(), strict=True)]),
             "unit": each([metric_unit(metric) for metric in self._flat]),
         }
 

@@ -9,12 +9,12 @@ import numpy as np
 
 from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, SizedWorkload
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
-from k8slab.domain.api_parsing import check_kinds
+from k8slab.domain.api_parsing import check_field_types
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.disruption.evictor import evicting
+from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount
 
@@ -51,13 +51,13 @@ class VerticalAutoscaler:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "name", self.name or f"{self.deployment}-size")
-        check_kinds(self, f"{self}")
+        check_field_types(self, f"{self}")
         if self.update_mode not in MODES:
             raise UnknownName("update mode", self.update_mode, MODES, f"In {self}.")
-        least, most = self._amounts("min_allowed", 0), self._amounts("max_allowed", _LARGEST)
-        if min(least) < 0:
+        lower, upper = self._amounts("min_allowed", 0), self._amounts("max_allowed", _LARGEST)
+        if min(lower) < 0:
             raise InputError(f"{self}: min_allowed={self.min_allowed!r}; expected 0 or more for each resource")
-        if least[0] > most[0] or least[1] > most[1]:
+        if lower[0] > upper[0] or lower[1] > upper[1]:
             raise InputError(f"{self}: min_allowed={self.min_allowed!r} is above max_allowed={self.max_allowed!r}")
 
     def __str__(self) -> str:
@@ -91,36 +91,36 @@ class VerticalAutoscaler:
         )  # fmt: skip
 
     def _amounts(self, key: str, default: int) -> tuple[int, int]:
-        given = getattr(self, key)
-        for name in given:
+        quantities = getattr(self, key)
+        for name in quantities:
             if name not in (CPU, MEMORY):
                 raise UnknownName("resource", name, (CPU, MEMORY), f"In {self}, {key}.")
         cpu, memory = (
-            amount(name, given[name], f"{self}: {key}, {name}") if name in given else default for name in (CPU, MEMORY)
+            amount(name, quantities[name], f"{self}: {key}, {name}") if name in quantities else default for name in (CPU, MEMORY)
         )
         return cpu, memory
 
 
 def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> ControllerPort:
     """Build one controller for all vertical autoscalers."""
-    evictor, _ = evicting(world)
-    sized = [one.sized(world) for one in autoscalers]
-    loop = VerticalAutoscalerLoop(
-        world.state, world.sink, world.usage, world.workloads, sized, evictor, kills=_kills(world)
+    evictor, _ = ensure_evictor(world)
+    sized = [autoscaler.sized(world) for autoscaler in autoscalers]
+    controller = VerticalAutoscalerLoop(
+        world.state, world.sink, world.usage, world.workloads, sized, evictor, kills=_oom_kill_reader(world)
     )
-    world.parts["vertical"] = loop
-    return loop
+    world.parts["vertical"] = controller
+    return controller
 
 
-def _kills(world: World) -> Callable[[], tuple[Ints, Ints]]:
+def _oom_kill_reader(world: World) -> Callable[[], tuple[Ints, Ints]]:
     """Return a function that reads new OOM kills from the `healing` table, as pod rows and times."""
     seen = 0
 
-    def since() -> tuple[Ints, Ints]:
+    def read_new() -> tuple[Ints, Ints]:
         nonlocal seen
-        told = world.sink.since("healing", seen)
-        seen += len(told["time_ns"])
-        killed = told["reason"] == "OOMKilled"
-        return told["pod_row"][killed].astype(np.int64), told["time_ns"][killed].astype(np.int64)
+        events = world.sink.since("healing", seen)
+        seen += len(events["time_ns"])
+        killed = events["reason"] == "OOMKilled"
+        return events["pod_row"][killed].astype(np.int64), events["time_ns"][killed].astype(np.int64)
 
-    return since
+    return read_new

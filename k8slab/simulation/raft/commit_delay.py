@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 # The first controller rank that writes through the store. Earlier ranks bypass it.
-FIRST_WRITER: Final = Rank.NODE_LIFECYCLE
+FIRST_WRITER_RANK: Final = Rank.NODE_LIFECYCLE
 
 
 @dataclass
-class Commits:
+class CommitRecord:
     """A columnar record of the controller runs that wrote to the store, and the store itself."""
 
     run: StoreRun
@@ -29,13 +29,13 @@ class Commits:
     retries: list[int] = field(default_factory=list)
 
 
-class Committed:
+class CommitDelayedController:
     """A controller wrapper that starts a commit when the controller is due and runs it on completion.
 
     Runs that write nothing are not recorded.
     """
 
-    def __init__(self, loop: ControllerPort, state: ClusterStatePort, commits: Commits) -> None:
+    def __init__(self, loop: ControllerPort, state: ClusterStatePort, commits: CommitRecord) -> None:
         self.loop = loop
         self.name = loop.name
         self.rank = loop.rank
@@ -56,23 +56,23 @@ class Committed:
             self._commit_ns, self._retries = self._commits.run.commit_ns(now_ns)
             return
         self._commit_ns = None
-        before = self._state.version
+        old_version = self._state.version
         self.loop.run_once(now_ns)
-        if self._state.version != before:
-            told = self._commits
-            told.asked_ns.append(self._asked_ns)
-            told.committed_ns.append(now_ns)
-            told.controller.append(self.name)
-            told.writes.append(self._state.version - before)
-            told.retries.append(self._retries)
+        if self._state.version != old_version:
+            record = self._commits
+            record.asked_ns.append(self._asked_ns)
+            record.committed_ns.append(now_ns)
+            record.controller.append(self.name)
+            record.writes.append(self._state.version - old_version)
+            record.retries.append(self._retries)
 
 
 def build_store(world: World, store: Store) -> None:
     """Route the writes of a world's controllers through a store. Call it after adding all controllers."""
     streams = world.streams
     run = StoreRun(store, world.until_ns, streams.generator("store/faults"), streams.generator("store/latencies"))
-    commits = Commits(run)
-    world.calendar.wrap(lambda loop: Committed(loop, world.state, commits) if loop.rank >= FIRST_WRITER else loop)
+    commits = CommitRecord(run)
+    world.calendar.wrap(lambda loop: CommitDelayedController(loop, world.state, commits) if loop.rank >= FIRST_WRITER_RANK else loop)
     # Disable fast-forwarding, which binds pods on arrival and would skip the commit delay.
-    world.calendar.leaper = None
+    world.calendar.fast_forwarder = None
     world.parts["store"] = commits

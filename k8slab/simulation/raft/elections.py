@@ -97,14 +97,14 @@ class ElectionSetup:
     def __post_init__(self) -> None:
         if not 1 <= self.members <= 63 or not 0 <= self.dead < self.members:
             raise InputError(f"members={self.members}, dead={self.dead}: expected 1 to 63 members, at least one alive")
-        for what, (low, high) in (("timeout", self.timeout), ("delay", self.delay)):
+        for field_name, (low, high) in (("timeout", self.timeout), ("delay", self.delay)):
             if not 0.0 <= low <= high < np.inf:
-                raise InputError(f"{what}=({low}, {high}): expected 0 <= low <= high, both finite")
+                raise InputError(f"{field_name}=({low}, {high}): expected 0 <= low <= high, both finite")
         if self.timeout[0] <= 0.0 or self._heartbeat <= 0.0:
             raise InputError("the election timeout and the heartbeat interval must be greater than 0")
-        for name, given in (("clock_rate", self.clock_rate), ("log_rank", self.log_rank)):
-            if given is not None and len(given) != self.members:
-                raise InputError(f"{name} has {len(given)} values: expected one per member, {self.members}")
+        for name, per_member in (("clock_rate", self.clock_rate), ("log_rank", self.log_rank)):
+            if per_member is not None and len(per_member) != self.members:
+                raise InputError(f"{name} has {len(per_member)} values: expected one per member, {self.members}")
         if np.any(np.asarray(self.loss) < 0.0) or np.any(np.asarray(self.loss) > 1.0):
             raise InputError("loss is out of range: expected a probability from 0 to 1")
 
@@ -431,8 +431,8 @@ def split_probability(members: int, dead: int, delay: float) -> float:
     0.1808
     """
     alive = members - dead
-    fatal = alive - members // 2 + 1
-    return sum(comb(alive, k) * delay**k * (1.0 - delay) ** (alive - k) for k in range(fatal - 1, alive + 1))
+    split_size = alive - members // 2 + 1
+    return sum(comb(alive, k) * delay**k * (1.0 - delay) ** (alive - k) for k in range(split_size - 1, alive + 1))
 
 
 def mean_election(members: int, dead: int, delay: float, *, write: float = 0.0) -> float:

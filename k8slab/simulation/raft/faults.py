@@ -13,7 +13,7 @@ from k8slab.domain.raft import RaftConfig
 from k8slab.domain.raft.membership import Change, Transition
 from k8slab.domain.raft.progress import NO_LIMIT
 from k8slab.errors import InputError
-from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.rng import RandomStream
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
@@ -387,88 +387,88 @@ def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Sched
     Schedule
         The schedule, for `RaftLab.play`.
     """
-    dice = Dice(seed, "schedule")
-    count = members or dice.pick((1, 3, 3, 3, 4, 5, 5))
+    rng = RandomStream(seed, "schedule")
+    count = members or rng.pick((1, 3, 3, 3, 4, 5, 5))
     names = tuple(f"n{number}" for number in range(1, count + 1))
-    spares = ("n8", "n9") if churn and dice.chance(0.5) else ()
+    spares = ("n8", "n9") if churn and rng.chance(0.5) else ()
     network = NetworkModel(
-        (1 * MS, dice.pick((2, 10, 60)) * MS), dice.pick((0.0, 0.02, 0.2)), dice.pick((0.0, 0.1)), dice.pick((0.0, 0.1))
+        (1 * MS, rng.pick((2, 10, 60)) * MS), rng.pick((0.0, 0.02, 0.2)), rng.pick((0.0, 0.1)), rng.pick((0.0, 0.1))
     )
-    disk = DiskModel((0, dice.pick((0, 5, 50)) * MS), torn=0.5)
-    clocks = ClockModel(drift=dice.pick((0.0, 0.05, 0.3)))
-    until = dice.between(2, 4) * SECOND
-    actions = [*_faults(dice, names + spares, until), *_requests(dice, until)]
+    disk = DiskModel((0, rng.pick((0, 5, 50)) * MS), torn=0.5)
+    clocks = ClockModel(drift=rng.pick((0.0, 0.05, 0.3)))
+    until_ns = rng.between(2, 4) * SECOND
+    actions = [*_random_faults(rng, names + spares, until_ns), *_random_requests(rng, until_ns)]
     if spares:
-        actions += _churn(dice, names, spares, until)
+        actions += _random_churn(rng, names, spares, until_ns)
     ordered = tuple(sorted(actions, key=lambda action: action.at_ns))
-    return Schedule(names, seed, network, disk, clocks, ordered, until, spares)
+    return Schedule(names, seed, network, disk, clocks, ordered, until_ns, spares)
 
 
-def _faults(dice: Dice, names: tuple[str, ...], until: int) -> list[Action]:
+def _random_faults(rng: RandomStream, names: tuple[str, ...], until_ns: int) -> list[Action]:
     """Return random faults. Half of them target the leader, where a fault affects the whole cluster."""
     return [
-        _fault(dice, dice.between(0, until), LEADER if dice.chance(0.5) else dice.pick(names), names)
-        for _ in range(dice.pick((0, 5, 15, 30)))
+        _random_fault(rng, rng.between(0, until_ns), LEADER if rng.chance(0.5) else rng.pick(names), names)
+        for _ in range(rng.pick((0, 5, 15, 30)))
     ]
 
 
-def _fault(dice: Dice, at: int, member: str, names: tuple[str, ...]) -> Action:
-    kind = dice.pick(("crash", "crash", "isolate", "isolate", "heal", "heal", "partition", "other"))
+def _random_fault(rng: RandomStream, at_ns: int, member: str, names: tuple[str, ...]) -> Action:
+    kind = rng.pick(("crash", "crash", "isolate", "isolate", "heal", "heal", "partition", "other"))
     if kind == "crash":
-        return Crash(at, member, down_ns=dice.between(1, 1000) * MS)
+        return Crash(at_ns, member, down_ns=rng.between(1, 1000) * MS)
     if kind == "isolate":
-        return Isolate(at, member)
+        return Isolate(at_ns, member)
     if kind == "heal":
-        return Heal(at)
+        return Heal(at_ns)
     if kind == "partition":
-        alone = tuple(name for name in names if dice.chance(0.4))
-        return Partition(at, (alone, tuple(name for name in names if name not in alone)))
+        group = tuple(name for name in names if rng.chance(0.4))
+        return Partition(at_ns, (group, tuple(name for name in names if name not in group)))
     others: tuple[Action, ...] = (
-        CutOneWay(at, dice.pick(names), dice.pick(names)),
-        Compact(at, member),
-        Compact(at, dice.pick(names)),
-        Transfer(at, dice.pick(names)),
-        SlowDisk(at, dice.pick(names), dice.pick((1, 5, 20))),
+        CutOneWay(at_ns, rng.pick(names), rng.pick(names)),
+        Compact(at_ns, member),
+        Compact(at_ns, rng.pick(names)),
+        Transfer(at_ns, rng.pick(names)),
+        SlowDisk(at_ns, rng.pick(names), rng.pick((1, 5, 20))),
     )
-    return dice.pick(others)
+    return rng.pick(others)
 
 
-def _churn(dice: Dice, members: tuple[str, ...], spares: tuple[str, ...], until: int) -> list[Action]:
+def _random_churn(rng: RandomStream, members: tuple[str, ...], spares: tuple[str, ...], until_ns: int) -> list[Action]:
     """Return random membership changes, some followed by a partition of the leader with the new members."""
     actions: list[Action] = []
-    for _ in range(dice.between(1, 6)):
-        at = dice.between(0, until)
-        transition: Transition = dice.pick(("auto", "implicit", "explicit"))
-        actions.append(ChangeMembers(at, _changes(dice, members, spares), transition))
+    for _ in range(rng.between(1, 6)):
+        at_ns = rng.between(0, until_ns)
+        transition: Transition = rng.pick(("auto", "implicit", "explicit"))
+        actions.append(ChangeMembers(at_ns, _random_changes(rng, members, spares), transition))
         if transition == "explicit":
-            actions.append(ChangeMembers(at + dice.between(0, SECOND), ()))
-        if dice.chance(0.3):
-            soon = min(at + dice.between(0, 200) * MS, until)
-            actions.append(Partition(soon, ((LEADER, *spares), members)))
+            actions.append(ChangeMembers(at_ns + rng.between(0, SECOND), ()))
+        if rng.chance(0.3):
+            partition_ns = min(at_ns + rng.between(0, 200) * MS, until_ns)
+            actions.append(Partition(partition_ns, ((LEADER, *spares), members)))
     return actions
 
 
-def _changes(dice: Dice, members: tuple[str, ...], spares: tuple[str, ...]) -> tuple[Change, ...]:
+def _random_changes(rng: RandomStream, members: tuple[str, ...], spares: tuple[str, ...]) -> tuple[Change, ...]:
     """Return a few random changes, or a swap of up to two members for the spares."""
-    if dice.chance(0.3):
-        leaving = {dice.pick(members), dice.pick(members)}
-        return (*(Change("voter", name) for name in spares), *(Change("remove", name) for name in sorted(leaving)))
+    if rng.chance(0.3):
+        removed = {rng.pick(members), rng.pick(members)}
+        return (*(Change("voter", name) for name in spares), *(Change("remove", name) for name in sorted(removed)))
     return tuple(
-        Change(dice.pick(("voter", "voter", "learner", "remove")), dice.pick(members + spares))
-        for _ in range(dice.pick((1, 1, 2, 3)))
+        Change(rng.pick(("voter", "voter", "learner", "remove")), rng.pick(members + spares))
+        for _ in range(rng.pick((1, 1, 2, 3)))
     )
 
 
-def _requests(dice: Dice, until: int) -> list[Action]:
+def _random_requests(rng: RandomStream, until_ns: int) -> list[Action]:
     return [
         Request(
-            dice.between(0, until),
-            client=dice.between(1, 4),
-            kind=dice.pick(("put", "append", "get", "get")),
-            key=dice.pick(("x", "y")),
+            rng.between(0, until_ns),
+            client=rng.between(1, 4),
+            kind=rng.pick(("put", "append", "get", "get")),
+            key=rng.pick(("x", "y")),
             value=number,
         )
-        for number in range(dice.between(5, 40))
+        for number in range(rng.between(5, 40))
     ]
 
 
@@ -485,17 +485,17 @@ def random_switches(seed: int) -> RaftConfig:
     RaftConfig
         The configuration.
     """
-    dice = Dice(seed, "switches")
+    rng = RandomStream(seed, "switches")
     return RaftConfig(
-        pre_vote=dice.chance(0.5),
-        check_quorum=dice.chance(0.5),
-        leader_stickiness=dice.chance(0.7),
+        pre_vote=rng.chance(0.5),
+        check_quorum=rng.chance(0.5),
+        leader_stickiness=rng.chance(0.7),
         # Otherwise a voter that was down while others joined may campaign forever in terms that they never see.
         answer_older_terms=True,
         # Otherwise a removed leader keeps leading until an operator stops it.
         step_down_on_removal=True,
-        fast_backtracking=dice.chance(0.7),
-        election_entry=dice.chance(0.7),
-        max_inflight_messages=dice.pick((1, 2, 256)),
-        max_message_bytes=dice.pick((1, 100, NO_LIMIT)),
+        fast_backtracking=rng.chance(0.7),
+        election_entry=rng.chance(0.7),
+        max_inflight_messages=rng.pick((1, 2, 256)),
+        max_message_bytes=rng.pick((1, 100, NO_LIMIT)),
     )

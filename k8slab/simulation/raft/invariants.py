@@ -22,7 +22,7 @@ from k8slab.domain.raft.store import MemoryLogStore
 from k8slab.errors import K8slabError
 
 
-class InvariantBroken(K8slabError):
+class InvariantViolated(K8slabError):
     """A safety property was violated. `rule` is its name."""
 
     def __init__(self, rule: str, text: str) -> None:
@@ -31,7 +31,7 @@ class InvariantBroken(K8slabError):
 
 
 @dataclass
-class _Seen:
+class _MemberState:
     """A member's state after its most recent event."""
 
     role: str = "follower"
@@ -42,8 +42,8 @@ class _Seen:
     last_term: int = 0
 
 
-class Invariants:
-    """Checks a cluster after each event, and raises `InvariantBroken` at the first violation.
+class InvariantChecker:
+    """Checks a cluster after each event, and raises `InvariantViolated` at the first violation.
 
     It examines only the state that the event can have changed, so checking costs less than simulating.
     """
@@ -57,42 +57,42 @@ class Invariants:
         self._committed: dict[int, int] = {}
         self._last_committed = 0
         self._applied: dict[int, Entry] = {}
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _MemberState] = {}
 
-    def started(self, raft: Raft) -> None:
+    def on_start(self, raft: Raft) -> None:
         """Check a member at startup. Its term must not be below any term that it has acknowledged."""
-        promised = self._promised.get(raft.member_id, 0)
-        text = f"{raft.member_id} sent an acknowledgment in term {promised} but restarted in term {raft.term}"
-        self._check("monotonic", raft.term >= promised, text)
+        acked_term = self._promised.get(raft.member_id, 0)
+        text = f"{raft.member_id} sent an acknowledgment in term {acked_term} but restarted in term {raft.term}"
+        self._check("monotonic", raft.term >= acked_term, text)
         log = raft.log
-        self._seen[raft.member_id] = _Seen(
+        self._seen[raft.member_id] = _MemberState(
             raft.role, raft.term, log.committed, log.applied, log.last_index, log.last_term
         )
 
     def after_event(self, raft: Raft) -> None:
         """Check a member that has just processed an event."""
-        seen, log = self._seen[raft.member_id], raft.log
-        if raft.term != seen.term or raft.role != seen.role:
-            self._check_term(raft, seen)
-        elif raft.role == "leader" and (log.last_index, log.last_term) != (seen.last_index, seen.last_term):
-            kept = log.last_index >= seen.last_index and log.term(seen.last_index) in (seen.last_term, None)
-            self._check("leader append-only", kept, f"{raft.member_id} lost entries up to {seen.last_index}")
-        if log.committed != seen.committed:
-            self._check_commit(raft, seen)
-        self._check("monotonic", log.applied >= seen.applied, f"{raft.member_id} applied {log.applied} again")
-        seen.role, seen.term, seen.committed, seen.applied = raft.role, raft.term, log.committed, log.applied
-        seen.last_index, seen.last_term = log.last_index, log.last_term
+        previous, log = self._seen[raft.member_id], raft.log
+        if raft.term != previous.term or raft.role != previous.role:
+            self._check_term(raft, previous)
+        elif raft.role == "leader" and (log.last_index, log.last_term) != (previous.last_index, previous.last_term):
+            append_only = log.last_index >= previous.last_index and log.term(previous.last_index) in (previous.last_term, None)
+            self._check("leader append-only", append_only, f"{raft.member_id} lost entries up to {previous.last_index}")
+        if log.committed != previous.committed:
+            self._check_commit(raft, previous)
+        self._check("monotonic", log.applied >= previous.applied, f"{raft.member_id} applied {log.applied} again")
+        previous.role, previous.term, previous.committed, previous.applied = raft.role, raft.term, log.committed, log.applied
+        previous.last_index, previous.last_term = log.last_index, log.last_term
 
-    def stores(self, raft: Raft, entries: tuple[Entry, ...]) -> None:
+    def on_store(self, raft: Raft, entries: tuple[Entry, ...]) -> None:
         """Check that entries about to be stored match those of other members at the same index and term."""
         for entry in entries:
-            before = raft.log.term(entry.index - 1)
-            if before is None:
+            prev_term = raft.log.term(entry.index - 1)
+            if prev_term is None:
                 continue
-            known = self._entries.setdefault((entry.index, entry.term), (before, entry.data))
-            self._check("log matching", known == (before, entry.data), f"{raft.member_id} has a conflicting {entry}")
+            known = self._entries.setdefault((entry.index, entry.term), (prev_term, entry.data))
+            self._check("log matching", known == (prev_term, entry.data), f"{raft.member_id} has a conflicting {entry}")
 
-    def sends(self, message: Message, store: MemoryLogStore) -> None:
+    def on_send(self, message: Message, store: MemoryLogStore) -> None:
         """Check that the vote or entries that an outgoing message acknowledges are durable."""
         if message.reject or message.kind not in ("vote_resp", "append_resp"):
             return
@@ -104,7 +104,7 @@ class Invariants:
             text = f"{message.source} acknowledged index {message.index}, but its stored log ends at {on_disk}"
             self._check("kept before promised", message.index <= on_disk, text)
 
-    def applies(self, member: str, entry: Entry, expected_index: int) -> None:
+    def on_apply(self, member: str, entry: Entry, expected_index: int) -> None:
         """Check that entries are applied in order, exactly once, and identically on all members."""
         text = f"{member} applied index {entry.index}, expected {expected_index}"
         self._check("state machine safety", entry.index == expected_index, text)
@@ -117,11 +117,11 @@ class Invariants:
         text = f"{voter} voted for {known} and for {message.target} in term {term}"
         self._check("election safety", known == message.target, text)
         state = store.hard_state
-        kept = state.term > term or (state.term == term and state.vote == message.target)
-        self._check("kept before promised", kept, f"{voter} voted in term {term}, but {state} is stored")
+        durable = state.term > term or (state.term == term and state.vote == message.target)
+        self._check("kept before promised", durable, f"{voter} voted in term {term}, but {state} is stored")
 
-    def _check_term(self, raft: Raft, seen: _Seen) -> None:
-        self._check("monotonic", raft.term >= seen.term, f"{raft.member_id} went from term {seen.term} to {raft.term}")
+    def _check_term(self, raft: Raft, previous: _MemberState) -> None:
+        self._check("monotonic", raft.term >= previous.term, f"{raft.member_id} went from term {previous.term} to {raft.term}")
         if raft.role != "leader":
             return
         known = self._leaders.setdefault(raft.term, raft.member_id)
@@ -134,11 +134,11 @@ class Invariants:
                 text = f"{raft.member_id} leads in term {raft.term} without entry {index} of term {term}"
                 self._check("leader completeness", log.term(index) == term, text)
 
-    def _check_commit(self, raft: Raft, seen: _Seen) -> None:
+    def _check_commit(self, raft: Raft, previous: _MemberState) -> None:
         log = raft.log
-        text = f"{raft.member_id} decreased its commit index from {seen.committed} to {log.committed}"
-        self._check("committed stays", log.committed >= seen.committed, text)
-        for index in range(max(seen.committed, log.base_index) + 1, log.committed + 1):
+        text = f"{raft.member_id} decreased its commit index from {previous.committed} to {log.committed}"
+        self._check("committed stays", log.committed >= previous.committed, text)
+        for index in range(max(previous.committed, log.base_index) + 1, log.committed + 1):
             term = log.term(index)
             assert term is not None, f"entry {index} is committed but not in the log"
             known = self._committed.setdefault(index, term)
@@ -148,4 +148,4 @@ class Invariants:
 
     def _check(self, rule: str, holds: bool, text: str) -> None:
         if not holds:
-            raise InvariantBroken(rule, text)
+            raise InvariantViolated(rule, text)

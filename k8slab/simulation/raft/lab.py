@@ -26,15 +26,15 @@ from k8slab.simulation.raft.faults import (
     random_schedule,
     random_switches,
 )
-from k8slab.simulation.raft.invariants import InvariantBroken
+from k8slab.simulation.raft.invariants import InvariantViolated
 from k8slab.simulation.raft.linearizability import check_linearizable
-from k8slab.simulation.raft.run import LabRun, Violation, logs_of
-from k8slab.simulation.raft.world import World
+from k8slab.simulation.raft.run import LabRun, Violation, collect_logs
+from k8slab.simulation.raft.world import SimulatedCluster
 
 # Long enough for several elections, even with the slowest clocks and repeated split votes.
-_CALM_NS: Final = 30 * SECOND
+_RECOVERY_NS: Final = 30 * SECOND
 _STEP_NS: Final = 250 * MS
-_LAST_CLIENT: Final = 1_000_000
+_PROBE_CLIENT: Final = 1_000_000
 
 
 class RaftLab:
@@ -84,7 +84,7 @@ class RaftLab:
     ) -> None:
         RAFT_MEMBERS.check(members, "RaftLab")
         names = tuple(f"n{number}" for number in range(1, members + 1)) if isinstance(members, int) else members
-        self.config = config if config is not None else DEFAULT
+        self.config = config if config is not None else DEFAULT_CONFIG
         self.sessions = sessions
         self.schedule = Schedule(
             names, seed, network or NetworkModel(), disk or DiskModel(), clocks or ClockModel(), faults_until_ns=0
@@ -113,11 +113,11 @@ class RaftLab:
             If an action names an unknown member.
         """
         for action in actions:
-            self._check(action, until_ns)
+            self._check_action(action, until_ns)
         ordered = tuple(sorted(actions, key=lambda action: action.at_ns))
         return self.play(replace(self.schedule, actions=ordered, faults_until_ns=until_ns))
 
-    def _check(self, action: Action, until_ns: int) -> None:
+    def _check_action(self, action: Action, until_ns: int) -> None:
         if action.at_ns < 0:
             raise InputError(f"{action!r} is before the start; expected at_ns=0 or more")
         if action.at_ns > until_ns:
@@ -200,49 +200,49 @@ class RaftLab:
         return f"<table>{rows}</table><p>{advice}</p>"
 
 
-DEFAULT: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_removal=True)
+DEFAULT_CONFIG: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_removal=True)
 
 
-def play(schedule: Schedule, config: RaftConfig = DEFAULT, *, sessions: bool = True) -> LabRun:
+def play(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, sessions: bool = True) -> LabRun:
     """Run a schedule. The result depends only on the arguments."""
-    world = World(schedule, config, sessions=sessions)
+    world = SimulatedCluster(schedule, config, sessions=sessions)
     violation = None
     try:
         world.run_until(schedule.faults_until_ns)
-        violation = _calm_down(world)
-    except InvariantBroken as broken:
-        violation = Violation(broken.rule, str(broken), world.now)
-    except (LogConflict, AssertionError) as refused:
-        violation = Violation("refusal", str(refused), world.now)
+        violation = _check_recovery(world)
+    except InvariantViolated as violated:
+        violation = Violation(violated.rule, str(violated), world.now)
+    except (LogConflict, AssertionError) as error:
+        violation = Violation("refusal", str(error), world.now)
     history = (*world.history, *world.open_operations())
     if violation is None and not check_linearizable(history):
         violation = Violation("linearizability", "no order of the requests explains the responses", world.now)
-    return LabRun(schedule, config, violation, world.record, history, world.now, logs_of(world))
+    return LabRun(schedule, config, violation, world.record, history, world.now, collect_logs(world))
 
 
-def _calm_down(world: World) -> Violation | None:
+def _check_recovery(world: SimulatedCluster) -> Violation | None:
     """Repair all faults, and return a liveness violation unless all requests complete in time."""
     world.network = NetworkModel((1 * MS, 2 * MS))
     for member in world.members.values():
         member.slow = 1
-        world.act(Restart(world.now, member.name))
+        world.perform(Restart(world.now, member.name))
     world.heal()
-    helps, ends = world.now + _CALM_NS // 2, world.now + _CALM_NS
-    while world.now < ends:
+    repair_ns, deadline_ns = world.now + _RECOVERY_NS // 2, world.now + _RECOVERY_NS
+    while world.now < deadline_ns:
         # Keep writing, because a leader cannot serve reads until it commits an entry in its own term.
-        world.act(Request(world.now, _LAST_CLIENT, "put", "last", 1))
+        world.perform(Request(world.now, _PROBE_CLIENT, "put", "last", 1))
         world.run_until(world.now + _STEP_NS)
         _stop_removed(world)
         if all(client.current is None for client in world.clients.values()):
             return None
-        if world.now >= helps and not world.leader and not world.record.helped:
-            _hand_over(world)
+        if world.now >= repair_ns and not world.leader and not world.record.helped:
+            _repair_with_snapshots(world)
     leader = world.leader
     text = f"{leader} is leader but commits nothing" if leader else "no leader"
-    return Violation("liveness", f"{text} after {_CALM_NS // SECOND} s without faults", world.now)
+    return Violation("liveness", f"{text} after {_RECOVERY_NS // SECOND} s without faults", world.now)
 
 
-def _hand_over(world: World) -> None:
+def _repair_with_snapshots(world: SimulatedCluster) -> None:
     """Simulate an operator who installs the latest snapshot on lagging members.
 
     A membership change takes effect when it is applied, as in etcd. If only the removed members have applied it, the
@@ -258,22 +258,22 @@ def _hand_over(world: World) -> None:
             world.deliver(Message("snapshot", newest.name, member.name, member.raft.term, snapshot=snapshot))
 
 
-def _stop_removed(world: World) -> None:
+def _stop_removed(world: SimulatedCluster) -> None:
     """Simulate an operator who stops removed members, unless the configuration makes them harmless.
 
     A member that never learns of its removal keeps starting elections. Leader stickiness and PreVote prevent the
     disruption (thesis §4.2.3, §9.6). The leader's view of the membership is used, because it may still need the
     votes of a member whose removal it has not applied. Without a leader, the most advanced member's view is used.
     """
-    told = world.members[world.leader or max(world.members.values(), key=lambda member: member.applied).name]
-    switches = told.config
-    if switches.pre_vote and switches.check_quorum and switches.leader_stickiness:
+    reference = world.members[world.leader or max(world.members.values(), key=lambda member: member.applied).name]
+    config = reference.config
+    if config.pre_vote and config.check_quorum and config.leader_stickiness:
         return
     for member in world.members.values():
         # A server that was never a member is harmless, and may be about to join.
         was_member = member.name in member.membership.members
-        if member.up and was_member and member.name not in told.membership.members:
-            world.act(Crash(world.now, member.name))
+        if member.up and was_member and member.name not in reference.membership.members:
+            world.perform(Crash(world.now, member.name))
 
 
 def shrink(run: LabRun, replay: Callable[[Schedule], LabRun]) -> LabRun:
@@ -285,10 +285,10 @@ def shrink(run: LabRun, replay: Callable[[Schedule], LabRun]) -> LabRun:
         start = 0
         while start < len(run.schedule.actions):
             actions = run.schedule.actions
-            fewer = replace(run.schedule, actions=actions[:start] + actions[start + chunk :])
-            again = replay(fewer)
-            if again.violation is not None and again.violation.rule == rule:
-                run = again
+            reduced = replace(run.schedule, actions=actions[:start] + actions[start + chunk :])
+            rerun = replay(reduced)
+            if rerun.violation is not None and rerun.violation.rule == rule:
+                run = rerun
             else:
                 start += chunk
         if chunk == 1:

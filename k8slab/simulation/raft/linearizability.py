@@ -84,12 +84,12 @@ def key_value_model(state: State, operation: Operation) -> tuple[State, Any]:
     if operation.kind == "put":
         return (operation.argument,), (operation.argument,)
     if operation.kind == "append":
-        after = (*state, operation.argument)
-        return after, after
+        next_state = (*state, operation.argument)
+        return next_state, next_state
     if operation.kind == "cas":
         expected, new = operation.argument
-        done = state == (expected,)
-        return ((new,) if done else state), done
+        swapped = state == (expected,)
+        return ((new,) if swapped else state), swapped
     raise InputError(f"unknown operation {operation.kind!r}: expected put, append, get or cas")
 
 
@@ -129,8 +129,8 @@ def register_model(state: State, operation: Operation) -> tuple[State, Any]:
         return (operation.argument,), operation.answer
     if operation.kind == "cas":
         expected, new = operation.argument
-        done = state == (expected,)
-        return ((new,) if done else state), done
+        swapped = state == (expected,)
+        return ((new,) if swapped else state), swapped
     raise InputError(f"unknown operation {operation.kind!r}: expected write, read or cas")
 
 
@@ -189,29 +189,29 @@ def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None
     Sets of linearized operations are bit masks, and each (set, state) pair is explored only once.
     """
     returns = [_FOREVER if op.returned is None else op.returned for op in operations]
-    closed = sum(1 << index for index, op in enumerate(operations) if op.returned is not None)
-    tried: set[tuple[int, State]] = set()
+    completed = sum(1 << index for index, op in enumerate(operations) if op.returned is not None)
+    visited: set[tuple[int, State]] = set()
     order: list[int] = []
     longest = 0
     # A stack frame holds the linearized set and the untried (operation, next state) steps.
     frames = [(0, _next_steps(operations, returns, 0, (), model))]
     while frames:
         done, steps = frames[-1]
-        if done & closed == closed:
+        if done & completed == completed:
             return order, len(order)
         if not steps:
             frames.pop()
             if order:
                 order.pop()
             continue
-        index, after = steps.pop()
-        then = done | 1 << index
-        if (then, after) in tried:
+        index, next_state = steps.pop()
+        next_done = done | 1 << index
+        if (next_done, next_state) in visited:
             continue
-        tried.add((then, after))
+        visited.add((next_done, next_state))
         order.append(index)
         longest = max(longest, len(order))
-        frames.append((then, _next_steps(operations, returns, then, after, model)))
+        frames.append((next_done, _next_steps(operations, returns, next_done, next_state, model)))
     return None, longest
 
 
@@ -219,27 +219,27 @@ def _next_steps(
     operations: list[Operation], returns: list[float], done: int, state: State, model: Model
 ) -> list[tuple[int, State]]:
     """Return the (operation, next state) steps that give the observed response, the most promising last."""
-    left = [index for index in range(len(operations)) if not done >> index & 1]
-    first_return = min((returns[index] for index in left), default=_FOREVER)
-    steps, idle = [], []
-    for index in left:
+    remaining = [index for index in range(len(operations)) if not done >> index & 1]
+    first_return = min((returns[index] for index in remaining), default=_FOREVER)
+    steps, no_ops = [], []
+    for index in remaining:
         operation = operations[index]
         if operation.invoked > first_return:
             continue
-        after, answer = model(state, operation)
+        next_state, answer = model(state, operation)
         if operation.returned is not None and operation.answer is not None and operation.answer != answer:
             continue
-        if after == state and operation.returned is not None:
-            if _never_writes(operation):
+        if next_state == state and operation.returned is not None:
+            if _is_read_only(operation):
                 # A read-only operation cannot invalidate any other, so no other order needs to be tried.
-                return [(index, after)]
+                return [(index, next_state)]
             # A write that has no effect here may be needed later, after another value is written.
-            idle.append((index, after))
+            no_ops.append((index, next_state))
         else:
-            steps.append((index, after))
-    return steps + idle
+            steps.append((index, next_state))
+    return steps + no_ops
 
 
-def _never_writes(operation: Operation) -> bool:
+def _is_read_only(operation: Operation) -> bool:
     """Return whether the operation is read-only in every state that gives its observed response."""
     return operation.kind in ("get", "read") or (operation.kind == "cas" and operation.answer is False)

@@ -75,12 +75,12 @@ class ReplicationSetup:
             raise InputError(
                 f"members={self.members}, clients={self.clients}: expected 1 to 63 members and 1 to 1000 clients"
             )
-        for what, (low, high) in (("delay", self.delay), ("disk", self.disk)):
+        for name, (low, high) in (("delay", self.delay), ("disk", self.disk)):
             if not 0.0 <= low <= high < np.inf:
-                raise InputError(f"{what}=({low}, {high}): expected 0 <= low <= high, both finite")
-        for what in ("client_delay", "request_cpu", "message_cpu", "entry_cpu"):
-            if not 0.0 <= getattr(self, what) < np.inf:
-                raise InputError(f"{what}={getattr(self, what)}: expected a finite value of 0 or more")
+                raise InputError(f"{name}=({low}, {high}): expected 0 <= low <= high, both finite")
+        for name in ("client_delay", "request_cpu", "message_cpu", "entry_cpu"):
+            if not 0.0 <= getattr(self, name) < np.inf:
+                raise InputError(f"{name}={getattr(self, name)}: expected a finite value of 0 or more")
         if not 0.0 <= self.loss < 1.0:
             raise InputError(f"loss={self.loss}: expected a probability below 1")
         if self.heartbeat <= 0.0 or not 1 <= self.max_inflight <= 1000:
@@ -154,8 +154,8 @@ class Replication:
 
     def __repr__(self) -> str:
         setup = self.setup
-        what = f"{setup.members} members, {setup.clients} clients"
-        return f"<Replication with {what}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
+        size = f"{setup.members} members, {setup.clients} clients"
+        return f"<Replication with {size}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
     def _repr_html_(self) -> str:
         shares = (0.1, 0.5, 0.9, 0.99)

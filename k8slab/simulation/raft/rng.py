@@ -12,7 +12,7 @@ import numpy as np
 Item = TypeVar("Item")
 
 
-class Dice:
+class RandomStream:
     """A random stream determined by a seed and a purpose, so that extra draws do not affect other streams.
 
     Values are drawn from NumPy in blocks, because a single draw costs about a microsecond.

@@ -13,7 +13,7 @@ import numpy as np
 from k8slab.domain.raft import RaftConfig
 from k8slab.simulation.raft.faults import MS, Request, Schedule
 from k8slab.simulation.raft.linearizability import Operation, Verdict, check_linearizable
-from k8slab.simulation.raft.world import Record, World
+from k8slab.simulation.raft.world import Record, SimulatedCluster
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -52,7 +52,7 @@ class MemberLog(NamedTuple):
     applied: int
 
 
-class Leadership(NamedTuple):
+class LeadershipInterval(NamedTuple):
     """An interval with a constant set of leaders, which may be empty."""
 
     from_ns: int
@@ -128,10 +128,10 @@ class LabRun:
         for change in self.record.roles:
             yield change.at_ns, "role", change.member, change.term, change.role
         for operation in self.history:
-            asked = f"client {operation.client}: {operation.kind} {operation.key}"
-            yield operation.invoked, "request", "", 0, asked
+            request = f"client {operation.client}: {operation.kind} {operation.key}"
+            yield operation.invoked, "request", "", 0, request
             if operation.returned is not None:
-                yield operation.returned, "answer", "", 0, f"{asked} = {operation.answer}"
+                yield operation.returned, "answer", "", 0, f"{request} = {operation.answer}"
 
     def roles(self) -> pd.DataFrame:
         """Return each change of a member's role or term.
@@ -152,20 +152,20 @@ class LabRun:
             Columns term, leader, stood_ns (start of the campaign), elected_ns and without_leader_ns (the preceding time
             without a leader).
         """
-        rows, stood, led_until, leaders = [], dict[str, int](), 0, set[str]()
+        rows, campaign_start_ns, last_leader_ns, leaders = [], dict[str, int](), 0, set[str]()
         for change in self.record.roles:
             if change.member in leaders:
                 leaders.discard(change.member)
-                led_until = change.at_ns
+                last_leader_ns = change.at_ns
             if change.role in ("candidate", "pre_candidate"):
-                stood.setdefault(change.member, change.at_ns)
+                campaign_start_ns.setdefault(change.member, change.at_ns)
             elif change.role == "leader":
-                without = 0 if leaders else change.at_ns - led_until
-                began = stood.pop(change.member, change.at_ns)
-                rows.append((change.term, change.member, began, change.at_ns, without))
+                leaderless_ns = 0 if leaders else change.at_ns - last_leader_ns
+                started_ns = campaign_start_ns.pop(change.member, change.at_ns)
+                rows.append((change.term, change.member, started_ns, change.at_ns, leaderless_ns))
                 leaders.add(change.member)
             else:
-                stood.pop(change.member, None)
+                campaign_start_ns.pop(change.member, None)
         return _frame(rows, ("term", "leader", "stood_ns", "elected_ns", "without_leader_ns"))
 
     def messages(self) -> pd.DataFrame:
@@ -217,23 +217,23 @@ class LabRun:
         return _frame(rows, ("from_ns", "until_ns", "leader", "leaders"))
 
     @cached_property
-    def _leadership(self) -> tuple[Leadership, ...]:
-        spans, leaders, since = list[Leadership](), set[str](), 0
+    def _leadership(self) -> tuple[LeadershipInterval, ...]:
+        spans, leaders, start_ns = list[LeadershipInterval](), set[str](), 0
         for change in self.record.roles:
             if (change.role == "leader") == (change.member in leaders):
                 continue
-            if change.at_ns > since:
-                spans.append(Leadership(since, change.at_ns, tuple(sorted(leaders))))
-                since = change.at_ns
+            if change.at_ns > start_ns:
+                spans.append(LeadershipInterval(start_ns, change.at_ns, tuple(sorted(leaders))))
+                start_ns = change.at_ns
             (leaders.add if change.role == "leader" else leaders.discard)(change.member)
-        if self.ended_ns > since:
-            spans.append(Leadership(since, self.ended_ns, tuple(sorted(leaders))))
+        if self.ended_ns > start_ns:
+            spans.append(LeadershipInterval(start_ns, self.ended_ns, tuple(sorted(leaders))))
         return tuple(spans)
 
     def availability(self) -> float:
         """Return the fraction of the run in which at least one running member was leader."""
-        led = sum(span.until_ns - span.from_ns for span in self._leadership if span.leaders)
-        return led / self.ended_ns if self.ended_ns else 0.0
+        with_leader_ns = sum(span.until_ns - span.from_ns for span in self._leadership if span.leaders)
+        return with_leader_ns / self.ended_ns if self.ended_ns else 0.0
 
     def commit_latency(self) -> pd.DataFrame:
         """Return each completed write.
@@ -262,17 +262,17 @@ class LabRun:
 
     def _repr_html_(self) -> str:
         lost = sum(message.arrived_ns < 0 for message in self.record.messages)
-        waits = self.commit_latency_ns()
+        latencies_ns = self.commit_latency_ns()
         elected = sum(change.role == "leader" for change in self.record.roles)
-        broken = self.violation
+        violation = self.violation
         facts = {
-            "violation": f"{broken.rule} at {broken.at_ns / MS:,.1f} ms: {broken.text}" if broken else "none",
+            "violation": f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}" if violation else "none",
             "members": ", ".join(self.members),
             "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
             "leaders elected": f"{elected:,}; a leader existed {100 * self.availability():.1f} % of the time",
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
-            "median write latency": f"{np.median(waits) / MS:,.1f} ms" if len(waits) else "no completed writes",
+            "median write latency": f"{np.median(latencies_ns) / MS:,.1f} ms" if len(latencies_ns) else "no completed writes",
         }
         rows = "".join(
             f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"
@@ -281,7 +281,7 @@ class LabRun:
         return f"<table>{rows}</table><p>Plots: <code>.plot</code>; frames: <code>.events()</code> and others.</p>"
 
 
-def logs_of(world: World) -> tuple[MemberLog, ...]:
+def collect_logs(world: SimulatedCluster) -> tuple[MemberLog, ...]:
     """Return the current log of every member."""
     return tuple(
         MemberLog(

@@ -55,9 +55,9 @@ class KeyValueMachine:
     def read(self, key: str) -> Values:
         return self.values.get(key, ())
 
-    def image(self) -> tuple[dict[str, Values], dict[int, tuple[int, Values]]]:
+    def snapshot_data(self) -> tuple[dict[str, Values], dict[int, tuple[int, Values]]]:
         """Return a copy of the state for a snapshot."""
         return dict(self.values), dict(self.last)
 
-    def restore(self, image: tuple[dict[str, Values], dict[int, tuple[int, Values]]]) -> None:
-        self.values, self.last = dict(image[0]), dict(image[1])
+    def restore(self, data: tuple[dict[str, Values], dict[int, tuple[int, Values]]]) -> None:
+        self.values, self.last = dict(data[0]), dict(data[1])

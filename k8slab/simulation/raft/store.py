@@ -87,8 +87,8 @@ class Store:
         for key in ("election_timeout", "heartbeat", "repair", *(("mtbf",) if self.mtbf is not None else ())):
             duration_ns(getattr(self, key), f"store, {key}", least_ns=1)
         if self.ns("heartbeat") >= self.ns("election_timeout"):
-            wanted = f"expected less than election_timeout, {self.election_timeout!r}"
-            raise InputError(f"store, heartbeat: {self.heartbeat!r}; {wanted}")
+            expected = f"expected less than election_timeout, {self.election_timeout!r}"
+            raise InputError(f"store, heartbeat: {self.heartbeat!r}; {expected}")
         for number in range(len(self.losses)):
             self.loss(number)
 
@@ -125,13 +125,13 @@ class Store:
         low, high : int
             The minimum and maximum, in ns. They are equal if the field is a single duration.
         """
-        given = getattr(self, key)
-        ends = tuple(given) if isinstance(given, Sequence) and not isinstance(given, str) else (given, given)
-        if len(ends) != 2:
-            raise InputError(f"store, {key}: {given!r}; expected a duration or a (minimum, maximum) pair")
-        low, high = (duration_ns(end, f"store, {key}") for end in ends)
+        value = getattr(self, key)
+        bounds = tuple(value) if isinstance(value, Sequence) and not isinstance(value, str) else (value, value)
+        if len(bounds) != 2:
+            raise InputError(f"store, {key}: {value!r}; expected a duration or a (minimum, maximum) pair")
+        low, high = (duration_ns(end, f"store, {key}") for end in bounds)
         if low > high:
-            raise InputError(f"store, {key}: the minimum, {ends[0]!r}, exceeds the maximum, {ends[1]!r}")
+            raise InputError(f"store, {key}: the minimum, {bounds[0]!r}, exceeds the maximum, {bounds[1]!r}")
         return low, high
 
     def loss(self, number: int) -> tuple[int, int, int]:
@@ -160,7 +160,7 @@ class Store:
         return at, duration_ns(event["duration"], f"{where}, duration", least_ns=1), count
 
 
-class Leaderless(NamedTuple):
+class LeaderlessInterval(NamedTuple):
     """An interval without a leader. `end_ns` is `NEVER` if it does not end."""
 
     start_ns: int
@@ -182,34 +182,34 @@ class StoreRun:
         self, store: Store, until_ns: int, faults: np.random.Generator, latencies: np.random.Generator
     ) -> None:
         self.store = store
-        self.leaderless: list[Leaderless] = []
+        self.leaderless: list[LeaderlessInterval] = []
         self.up: list[tuple[int, int]] = [(0, store.members)]
         self._faults, self._latencies = faults, latencies
         self._blocks: dict[int, list[int]] = {}
         self._elections: dict[int, list[float]] = {}
-        self._live(until_ns)
-        self._starts = np.array([one.start_ns for one in self.leaderless], dtype=np.int64)
+        self._simulate_failures(until_ns)
+        self._starts = np.array([interval.start_ns for interval in self.leaderless], dtype=np.int64)
         self._ups = np.array([at_ns for at_ns, _ in self.up], dtype=np.int64)
 
     # -- commits -------------------------------------------------------------------------
 
     def commit_ns(self, now_ns: int) -> tuple[int, int]:
         """Return the commit time of a write requested at `now_ns` (or `NEVER`) and its retry count."""
-        begun_ns, again = now_ns, 0
+        start_ns, retries = now_ns, 0
         while True:
-            begun_ns = self._next_leader_ns(begun_ns)
-            if begun_ns >= NEVER:
-                return NEVER, again
-            done_ns = begun_ns + self._latency_ns(begun_ns)
-            place = int(np.searchsorted(self._starts, begun_ns, side="right"))
-            if place == len(self._starts) or self._starts[place] > done_ns:
-                return done_ns, again
+            start_ns = self._next_leader_ns(start_ns)
+            if start_ns >= NEVER:
+                return NEVER, retries
+            done_ns = start_ns + self._latency_ns(start_ns)
+            position = int(np.searchsorted(self._starts, start_ns, side="right"))
+            if position == len(self._starts) or self._starts[position] > done_ns:
+                return done_ns, retries
             # The leader failed before the commit, so the client retries with the next leader.
-            begun_ns, again = int(self._starts[place]), again + 1
+            start_ns, retries = int(self._starts[position]), retries + 1
 
     def _next_leader_ns(self, at_ns: int) -> int:
-        place = int(np.searchsorted(self._starts, at_ns, side="right")) - 1
-        return at_ns if place < 0 else max(at_ns, self.leaderless[place].end_ns)
+        position = int(np.searchsorted(self._starts, at_ns, side="right")) - 1
+        return at_ns if position < 0 else max(at_ns, self.leaderless[position].end_ns)
 
     def _latency_ns(self, at_ns: int) -> int:
         up = self.up[int(np.searchsorted(self._ups, at_ns, side="right")) - 1][1]
@@ -220,75 +220,75 @@ class StoreRun:
 
     # -- precomputed failures and elections --------------------------------------------------
 
-    def _live(self, until_ns: int) -> None:
+    def _simulate_failures(self, until_ns: int) -> None:
         members = set(range(self.store.members))
         leader, since_ns, cause, elections = 0, -1, "", 0
-        calendar = self._first_events(until_ns)
+        calendar = self._initial_events(until_ns)
         while calendar:
-            at_ns, _, what, subject, lasting_ns = heappop(calendar)
-            if what == "loss":
+            at_ns, _, kind, subject, downtime_ns = heappop(calendar)
+            if kind == "loss":
                 chosen = [leader, *sorted(members - {leader})] if leader >= 0 else sorted(members)
                 lost = members.intersection(chosen[:subject])
                 # Cancel pending failures of these members. Each draws a new failure time when it recovers.
                 calendar = [event for event in calendar if event[2] != "down" or event[3] not in lost]
-                calendar += [(at_ns, 1, "down", member, lasting_ns) for member in lost]
+                calendar += [(at_ns, 1, "down", member, downtime_ns) for member in lost]
                 heapify(calendar)
                 continue
-            if what == "down" and subject in members:
+            if kind == "down" and subject in members:
                 members.discard(subject)
-                heappush(calendar, (at_ns + lasting_ns, 0, "up", subject, 0))
-            elif what == "up":
+                heappush(calendar, (at_ns + downtime_ns, 0, "up", subject, 0))
+            elif kind == "up":
                 members.add(subject)
-                self._fail_later(calendar, at_ns, until_ns, subject)
-            elif what == "elected" and subject == elections and len(members) >= self.store.majority:
+                self._schedule_failure(calendar, at_ns, until_ns, subject)
+            elif kind == "elected" and subject == elections and len(members) >= self.store.majority:
                 leader = sorted(members)[int(self._faults.integers(len(members)))]
-                self.leaderless.append(Leaderless(since_ns, at_ns, cause))
+                self.leaderless.append(LeaderlessInterval(since_ns, at_ns, cause))
                 since_ns = -1
-            if what != "elected":
+            if kind != "elected":
                 self.up.append((at_ns, len(members)))
-            enough = len(members) >= self.store.majority
-            if leader >= 0 and (leader not in members or not enough):
+            has_quorum = len(members) >= self.store.majority
+            if leader >= 0 and (leader not in members or not has_quorum):
                 cause, leader, since_ns = "leader lost", -1, at_ns
-            if leader < 0 and not enough:
+            if leader < 0 and not has_quorum:
                 cause = "quorum lost"
-            if leader < 0 and what != "elected":
+            if leader < 0 and kind != "elected":
                 # The number of live members has changed, so any election in progress starts over.
                 elections += 1
-                if enough:
+                if has_quorum:
                     wait_ns = self._election_ns(self.store.members - len(members))
                     heappush(calendar, (at_ns + wait_ns, 2, "elected", elections, 0))
         if leader < 0:
-            self.leaderless.append(Leaderless(since_ns, NEVER, cause))
+            self.leaderless.append(LeaderlessInterval(since_ns, NEVER, cause))
 
-    def _first_events(self, until_ns: int) -> list[tuple[int, int, str, int, int]]:
+    def _initial_events(self, until_ns: int) -> list[tuple[int, int, str, int, int]]:
         calendar: list[tuple[int, int, str, int, int]] = []
         for number in range(len(self.store.losses)):
-            at_ns, lasting_ns, count = self.store.loss(number)
+            at_ns, downtime_ns, count = self.store.loss(number)
             if at_ns < until_ns:
-                calendar.append((at_ns, 1, "loss", count, lasting_ns))
+                calendar.append((at_ns, 1, "loss", count, downtime_ns))
         heapify(calendar)
         for member in range(self.store.members):
-            self._fail_later(calendar, 0, until_ns, member)
+            self._schedule_failure(calendar, 0, until_ns, member)
         return calendar
 
-    def _fail_later(
+    def _schedule_failure(
         self, calendar: list[tuple[int, int, str, int, int]], now_ns: int, until_ns: int, member: int
     ) -> None:
         if self.store.mtbf is None:
             return
         at_ns = now_ns + round(self._faults.exponential(self.store.ns("mtbf")))
-        lasting_ns = max(round(self._faults.exponential(self.store.ns("repair"))), 1)
+        downtime_ns = max(round(self._faults.exponential(self.store.ns("repair"))), 1)
         if at_ns < until_ns:
-            heappush(calendar, (at_ns, 1, "down", member, lasting_ns))
+            heappush(calendar, (at_ns, 1, "down", member, downtime_ns))
 
     def _election_ns(self, dead: int) -> int:
         """Sample the time from the loss of the leader until all live members know the new one."""
-        drawn = self._elections.setdefault(dead, [])
-        if not drawn:
-            drawn += self._drawn_elections(dead)
-        return max(round(drawn.pop() * _MS), 1)
+        samples = self._elections.setdefault(dead, [])
+        if not samples:
+            samples += self._sample_elections(dead)
+        return max(round(samples.pop() * _MS), 1)
 
-    def _drawn_elections(self, dead: int) -> list[float]:
+    def _sample_elections(self, dead: int) -> list[float]:
         store = self.store
         if store.members == 1:
             # A single member elects itself at once, after one disk write.
@@ -296,22 +296,22 @@ class StoreRun:
             return [float(time) / _MS for time in self._faults.uniform(low, high, 64)]
         from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 
-        patience, disk = store.ns("election_timeout") / _MS, sum(store.ns_range("fsync")) / 2 / _MS
+        timeout_ms, disk = store.ns("election_timeout") / _MS, sum(store.ns_range("fsync")) / 2 / _MS
         low, high = store.ns_range("network")
         # With no member down, the old leader or the quorum has just recovered, so all timers start fresh.
         setup = ElectionSetup(
-            members=store.members, dead=dead, timeout=(patience, 2 * patience), heartbeat=store.ns("heartbeat") / _MS,
+            members=store.members, dead=dead, timeout=(timeout_ms, 2 * timeout_ms), heartbeat=store.ns("heartbeat") / _MS,
             delay=(low / _MS, high / _MS), candidate_disk=disk, voter_disk=disk, pre_vote=True, check_quorum=True,
         )  # fmt: skip
         seed = int(self._faults.integers(2**63))
         times = run_elections(setup, trials=256, seed=seed, until="heard", crash=dead > 0).time
-        drawn = [float(time) for time in times[np.isfinite(times)]]
-        if not drawn:
+        samples = [float(time) for time in times[np.isfinite(times)]]
+        if not samples:
             raise InputError(
                 f"store: with election_timeout={store.election_timeout!r}, network={store.network!r} and "
                 f"fsync={store.fsync!r} no leader is ever elected; increase election_timeout"
             )
-        return drawn
+        return samples
 
 
 def commit_latencies(store: Store, up: int, count: int, rng: np.random.Generator) -> npt.NDArray[np.int64]:
@@ -321,7 +321,7 @@ def commit_latencies(store: Store, up: int, count: int, rng: np.random.Generator
     commits when a majority of all members, including those that are down, has persisted it (Raft §5.3).
     """
     assert store.majority <= up <= store.members, f"{up} of {store.members} members are up: no majority"
-    fsync, way = store.ns_range("fsync"), store.ns_range("network")
-    has = rng.uniform(*fsync, (count, up))
-    has[:, 1:] += rng.uniform(*way, (count, up - 1)) + rng.uniform(*way, (count, up - 1))
-    return np.maximum(np.sort(has, axis=1)[:, store.majority - 1].astype(np.int64), 1)
+    fsync, delay = store.ns_range("fsync"), store.ns_range("network")
+    acked_ns = rng.uniform(*fsync, (count, up))
+    acked_ns[:, 1:] += rng.uniform(*delay, (count, up - 1)) + rng.uniform(*delay, (count, up - 1))
+    return np.maximum(np.sort(acked_ns, axis=1)[:, store.majority - 1].astype(np.int64), 1)

@@ -32,9 +32,9 @@ from k8slab.simulation.raft.faults import (
     SlowDisk,
     Transfer,
 )
-from k8slab.simulation.raft.invariants import Invariants
+from k8slab.simulation.raft.invariants import InvariantChecker
 from k8slab.simulation.raft.linearizability import Operation
-from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.rng import RandomStream
 from k8slab.simulation.raft.state_machine import Command, KeyValueMachine, Values
 
 _RETRY_NS: Final = 400 * MS
@@ -89,13 +89,13 @@ class LabMember:
     `life` is the incarnation number, which invalidates events from before a crash. `slow` multiplies sync latency.
     """
 
-    def __init__(self, name: str, first: Membership, config: RaftConfig, sessions: bool) -> None:
+    def __init__(self, name: str, initial: Membership, config: RaftConfig, sessions: bool) -> None:
         self.name = name
         self.config = config
         self.store = MemoryLogStore()
         # Bootstrap all initial members from the same empty snapshot, so that they agree on the membership.
-        if name in first.members:
-            self.store = MemoryLogStore(Snapshot(1, 1, first, KeyValueMachine().image()))
+        if name in initial.members:
+            self.store = MemoryLogStore(Snapshot(1, 1, initial, KeyValueMachine().snapshot_data()))
             self.store.hard_state = HardState(1, "", 1)
         self.sessions = sessions
         self.life = 0
@@ -106,14 +106,14 @@ class LabMember:
     def start(self) -> None:
         """Start from the stored state and discard all volatile state."""
         hard_state, log = self.store.load()
-        kept = self.store.snapshot
+        snapshot = self.store.snapshot
         self.raft = Raft(
-            self.name, kept.membership if kept is not None else (), config=self.config, log=log, hard_state=hard_state
+            self.name, snapshot.membership if snapshot is not None else (), config=self.config, log=log, hard_state=hard_state
         )
         self.machine = KeyValueMachine(sessions=self.sessions)
         self.membership = self.raft.tracker.membership
-        if kept is not None and kept.data is not None:
-            self.machine.restore(kept.data)
+        if snapshot is not None and snapshot.data is not None:
+            self.machine.restore(snapshot.data)
         self.applied = log.applied
         self.writing: Ready | None = None
         self.waiting: set[tuple[int, int]] = set()
@@ -129,10 +129,10 @@ class LabMember:
     def snapshot(self) -> Snapshot:
         term = self.raft.log.term(self.applied)
         assert term is not None, f"{self.name} applied {self.applied}, which is not in its log"
-        return Snapshot(self.applied, term, self.membership, self.machine.image())
+        return Snapshot(self.applied, term, self.membership, self.machine.snapshot_data())
 
 
-class Client:
+class LabClient:
     """A client with one request in progress, retried until answered. It tries its last responder first."""
 
     def __init__(self, number: int) -> None:
@@ -144,32 +144,32 @@ class Client:
         self.server = ""
 
 
-class World:
+class SimulatedCluster:
     """The simulated cluster, its network, its clients and the event calendar."""
 
-    def __init__(self, schedule: Schedule, config: RaftConfig, *, sessions: bool = True, watch: bool = True) -> None:
+    def __init__(self, schedule: Schedule, config: RaftConfig, *, sessions: bool = True, check_invariants: bool = True) -> None:
         self.schedule = schedule
         self.now = 0
         self.record = Record([], [], [])
         self.history: list[Operation] = []
-        self.invariants = Invariants() if watch else None
+        self.invariants = InvariantChecker() if check_invariants else None
         self.network = schedule.network
-        self._chances = {what: Dice(schedule.seed, what) for what in ("network", "disk", "clients", "clocks")}
+        self._streams = {purpose: RandomStream(schedule.seed, purpose) for purpose in ("network", "disk", "clients", "clocks")}
         self._calendar: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._arrivals = 0
         self._blocked: set[tuple[str, str]] = set()
-        first = Membership.of(schedule.members)
+        initial = Membership.of(schedule.members)
         seeded = replace(config, seed=config.seed + schedule.seed)
         self.members = {
-            name: LabMember(name, first, seeded, sessions) for name in (*schedule.members, *schedule.spares)
+            name: LabMember(name, initial, seeded, sessions) for name in (*schedule.members, *schedule.spares)
         }
         self._roles = dict.fromkeys(self.members, ("", -1))
-        self.clients: dict[int, Client] = {}
+        self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
-            self._watch_start(member)
+            self._observe_start(member)
             self._start_clock(member)
         for action in schedule.actions:
-            self._at(action.at_ns, self.act, action)
+            self._schedule_event(action.at_ns, self.perform, action)
 
     # -- event calendar --------------------------------------------------------
 
@@ -177,57 +177,57 @@ class World:
         """Process all events up to and including `at_ns`."""
         calendar = self._calendar
         while calendar and calendar[0][0] <= at_ns:
-            self.now, _, handle, arguments = heappop(calendar)
+            self.now, _, handler, arguments = heappop(calendar)
             self.record.events += 1
-            handle(*arguments)
+            handler(*arguments)
         self.now = at_ns
 
-    def _at(self, at_ns: int, handle: Callable[..., None], *arguments: Any) -> None:
+    def _schedule_event(self, at_ns: int, handler: Callable[..., None], *arguments: Any) -> None:
         self._arrivals += 1
-        heappush(self._calendar, (at_ns, self._arrivals, handle, arguments))
+        heappush(self._calendar, (at_ns, self._arrivals, handler, arguments))
 
     def _start_clock(self, member: LabMember) -> None:
-        clocks, dice = self.schedule.clocks, self._chances["clocks"]
-        rate = 1.0 + clocks.drift * (2.0 * dice.uniform() - 1.0)
+        clocks, rng = self.schedule.clocks, self._streams["clocks"]
+        rate = 1.0 + clocks.drift * (2.0 * rng.uniform() - 1.0)
         period = max(1, round(clocks.tick_ns * rate))
-        self._at(self.now + dice.between(0, period), self._tick, member, member.life, period)
+        self._schedule_event(self.now + rng.between(0, period), self._tick, member, member.life, period)
 
-    def _tick(self, member: LabMember, life: int, period: int) -> None:
-        if member.up and member.life == life:
-            self._at(self.now + period, self._tick, member, life, period)
+    def _tick(self, member: LabMember, incarnation: int, period: int) -> None:
+        if member.up and member.life == incarnation:
+            self._schedule_event(self.now + period, self._tick, member, incarnation, period)
             member.raft.tick()
-            self._work(member)
+            self._process_ready(member)
 
     # -- Ready processing: persist, respond, apply -------------------------------
 
-    def _work(self, member: LabMember) -> None:
+    def _process_ready(self, member: LabMember) -> None:
         """Process a member's `Ready` batches until none is left or a disk sync is in progress."""
         raft = member.raft
         while member.up and member.writing is None and raft.has_ready:
             ready = raft.ready()
             if self.invariants is not None:
-                self.invariants.stores(raft, ready.entries)
+                self.invariants.on_store(raft, ready.entries)
             for message in ready.messages:
                 self._send(member, message)
-            wait = self._sync_time(member) if ready.must_sync else 0
-            if wait:
+            sync_ns = self._sync_time(member) if ready.must_sync else 0
+            if sync_ns:
                 member.writing = ready
-                self._at(self.now + wait, self._synced, member, member.life)
+                self._schedule_event(self.now + sync_ns, self._on_sync_done, member, member.life)
             else:
-                self._finish(member, ready)
+                self._complete_ready(member, ready)
         self._observe(member)
 
     def _sync_time(self, member: LabMember) -> int:
         low, high = self.schedule.disk.sync_ns
-        return self._chances["disk"].between(low, high) * member.slow if high else 0
+        return self._streams["disk"].between(low, high) * member.slow if high else 0
 
-    def _synced(self, member: LabMember, life: int) -> None:
-        if member.up and member.life == life and member.writing is not None:
+    def _on_sync_done(self, member: LabMember, incarnation: int) -> None:
+        if member.up and member.life == incarnation and member.writing is not None:
             ready, member.writing = member.writing, None
-            self._finish(member, ready)
-            self._work(member)
+            self._complete_ready(member, ready)
+            self._process_ready(member)
 
-    def _finish(self, member: LabMember, ready: Ready) -> None:
+    def _complete_ready(self, member: LabMember, ready: Ready) -> None:
         member.store.save(ready)
         for message in ready.replies:
             self._send(member, message)
@@ -238,23 +238,23 @@ class World:
         member.raft.advance(ready)
         if any(isinstance(entry.data, MembershipChange) for entry in ready.committed):
             # Take a new snapshot, because a new member rejects one whose membership does not include it.
-            self._keep_snapshot(member)
+            self._save_snapshot(member)
         member.reads.extend((read.index, read.context) for read in ready.reads)
         self._answer_reads(member)
 
     def _apply(self, member: LabMember, entry: Any) -> None:
         if self.invariants is not None:
-            self.invariants.applies(member.name, entry, member.applied + 1)
+            self.invariants.on_apply(member.name, entry, member.applied + 1)
         member.applied = entry.index
         self.record.commits.append(Commit(self.now, member.name, entry.index, entry.term))
         if isinstance(entry.data, MembershipChange):
             member.membership = member.raft.apply_change(entry.data)
         elif isinstance(entry.data, Command):
             answer = member.machine.apply(entry.data)
-            asked = (entry.data.client, entry.data.serial)
-            if asked in member.waiting:
-                member.waiting.remove(asked)
-                self._answer(member, entry.data.client, entry.data.serial, answer)
+            request_id = (entry.data.client, entry.data.serial)
+            if request_id in member.waiting:
+                member.waiting.remove(request_id)
+                self._respond(member, entry.data.client, entry.data.serial, answer)
 
     def _observe(self, member: LabMember) -> None:
         if member.up and self.invariants is not None:
@@ -264,95 +264,95 @@ class World:
             self._roles[member.name] = role, term
             self.record.roles.append(RoleChange(self.now, member.name, role, term))
 
-    def _watch_start(self, member: LabMember) -> None:
+    def _observe_start(self, member: LabMember) -> None:
         if self.invariants is not None:
-            self.invariants.started(member.raft)
+            self.invariants.on_start(member.raft)
         self._observe(member)
 
     # -- network -----------------------------------------------------------------
 
     def _send(self, member: LabMember, message: Message) -> None:
         if self.invariants is not None:
-            self.invariants.sends(message, member.store)
-        network, dice = self.network, self._chances["network"]
-        copies = 2 if dice.chance(network.duplicate) else 1
+            self.invariants.on_send(message, member.store)
+        network, rng = self.network, self._streams["network"]
+        copies = 2 if rng.chance(network.duplicate) else 1
         lost = message.target not in self.members or (message.source, message.target) in self._blocked
         for _ in range(copies):
-            if lost or dice.chance(network.loss):
-                self._lose(member, message)
+            if lost or rng.chance(network.loss):
+                self._drop(member, message)
                 continue
-            delay = dice.between(*network.delay_ns) * (10 if dice.chance(network.late) else 1)
+            delay = rng.between(*network.delay_ns) * (10 if rng.chance(network.late) else 1)
             if network.tail_ns:
-                delay += dice.exponential(network.tail_ns)
+                delay += rng.exponential(network.tail_ns)
             self.record.messages.append(
                 Delivery(self.now, self.now + delay, message.source, message.target, message.kind, message.term)
             )
-            self._at(self.now + delay, self.deliver, message)
+            self._schedule_event(self.now + delay, self.deliver, message)
 
-    def _lose(self, member: LabMember, message: Message) -> None:
+    def _drop(self, member: LabMember, message: Message) -> None:
         self.record.messages.append(Delivery(self.now, -1, message.source, message.target, message.kind, message.term))
         if message.kind == "snapshot":
-            self._tell_of_snapshot(member, message.target, failed=True)
+            self._schedule_snapshot_report(member, message.target, failed=True)
 
-    def _tell_of_snapshot(self, sender: LabMember, target: str, *, failed: bool) -> None:
+    def _schedule_snapshot_report(self, sender: LabMember, target: str, *, failed: bool) -> None:
         """Schedule a status report. A snapshot uses its own connection, so the sender sees the result."""
-        self._at(self.now + _RETRY_NS, self._snapshot_over, sender, sender.life, target, failed)
+        self._schedule_event(self.now + _RETRY_NS, self._report_snapshot, sender, sender.life, target, failed)
 
-    def _snapshot_over(self, sender: LabMember, life: int, target: str, failed: bool) -> None:
-        if sender.up and sender.life == life:
+    def _report_snapshot(self, sender: LabMember, incarnation: int, target: str, failed: bool) -> None:
+        if sender.up and sender.life == incarnation:
             sender.raft.report_snapshot(target, failed=failed)
-            self._work(sender)
+            self._process_ready(sender)
 
     def deliver(self, message: Message) -> None:
         """Deliver a message now."""
         member = self.members[message.target]
         if message.kind == "snapshot":
-            self._tell_of_snapshot(self.members[message.source], message.target, failed=not member.up)
+            self._schedule_snapshot_report(self.members[message.source], message.target, failed=not member.up)
         if member.up:
             member.raft.step(message)
-            self._work(member)
+            self._process_ready(member)
 
     # -- actions -----------------------------------------------------------------
 
-    def act(self, action: Action) -> None:
+    def perform(self, action: Action) -> None:
         """Perform an action. An action that does not apply, such as crashing a member that is down, is ignored."""
         if isinstance(action, Crash):
             self._crash(action)
         elif isinstance(action, Isolate):
-            self._isolate(self._named(action.member))
+            self._isolate(self._resolve_member(action.member))
         elif isinstance(action, Restart):
-            self.restart(self._named(action.member))
+            self.restart(self._resolve_member(action.member))
         elif isinstance(action, Partition):
             self._partition(action.groups)
         elif isinstance(action, CutOneWay):
-            self._blocked.add((self._named(action.source), self._named(action.target)))
+            self._blocked.add((self._resolve_member(action.source), self._resolve_member(action.target)))
         elif isinstance(action, Heal):
             self.heal()
         elif isinstance(action, SlowDisk):
-            self._slow_down(self._named(action.member), action.factor)
+            self._slow_down(self._resolve_member(action.member), action.factor)
         elif isinstance(action, Request):
             self._request(action)
         else:
-            self._ask_a_member(action)
+            self._perform_admin_action(action)
 
-    def _named(self, name: str) -> str:
+    def _resolve_member(self, name: str) -> str:
         """Resolve `LEADER` to the current leader, or "" if there is none. Other names are unchanged."""
         return self.leader if name == LEADER else name
 
     def _crash(self, action: Crash) -> None:
-        member = self.members.get(self._named(action.member))
+        member = self.members.get(self._resolve_member(action.member))
         if member is None or not member.up:
             return
         member.up = False
         if action.down_ns:
-            self._at(self.now + action.down_ns, self.restart, member.name)
-        if member.writing is not None and self._chances["disk"].chance(self.schedule.disk.torn):
-            self._tear(member, member.writing)
+            self._schedule_event(self.now + action.down_ns, self.restart, member.name)
+        if member.writing is not None and self._streams["disk"].chance(self.schedule.disk.torn):
+            self._tear_write(member, member.writing)
         self._observe(member)
 
-    def _tear(self, member: LabMember, ready: Ready) -> None:
+    def _tear_write(self, member: LabMember, ready: Ready) -> None:
         """Simulate a torn write: store a prefix of the entries, and no commit index beyond that prefix."""
-        count = 0 if ready.snapshot is not None else self._chances["disk"].between(0, len(ready.entries))
+        count = 0 if ready.snapshot is not None else self._streams["disk"].between(0, len(ready.entries))
         entries = ready.entries[:count]
         state = ready.hard_state
         if state is not None:
@@ -365,9 +365,9 @@ class World:
         member = self.members.get(name)
         if member is not None and not member.up:
             member.start()
-            self._watch_start(member)
+            self._observe_start(member)
             self._start_clock(member)
-            self._work(member)
+            self._process_ready(member)
 
     def _slow_down(self, name: str, factor: int) -> None:
         if name in self.members:
@@ -384,31 +384,31 @@ class World:
         group_of: dict[str, int] = {}
         for number, group in enumerate(groups):
             for name in group:
-                group_of.setdefault(self._named(name), number)
+                group_of.setdefault(self._resolve_member(name), number)
         self._blocked = {
-            (one, other) for one in self.members for other in self.members if group_of.get(one) != group_of.get(other)
+            (source, other) for source in self.members for other in self.members if group_of.get(source) != group_of.get(other)
         }
 
-    def _ask_a_member(self, action: ChangeMembers | Transfer | Compact) -> None:
-        name = self._named(action.member) if isinstance(action, Compact) else self.leader
+    def _perform_admin_action(self, action: ChangeMembers | Transfer | Compact) -> None:
+        name = self._resolve_member(action.member) if isinstance(action, Compact) else self.leader
         member = self.members.get(name)
         if member is None or not member.up:
             return
         if isinstance(action, ChangeMembers):
-            self._change(member, action)
+            self._propose_change(member, action)
         elif isinstance(action, Transfer):
-            member.raft.transfer_leadership(self._named(action.member))
+            member.raft.transfer_leadership(self._resolve_member(action.member))
         elif member.applied > member.raft.log.base_index and member.writing is None:
             self._compact(member)
-        self._work(member)
+        self._process_ready(member)
 
-    def _change(self, member: LabMember, action: ChangeMembers) -> None:
+    def _propose_change(self, member: LabMember, action: ChangeMembers) -> None:
         """Propose a membership change if it is valid, as a careful operator would.
 
         The leader is never removed from a two-member cluster. A change takes effect when it is applied, so a remaining
         member that misses the commit would still need the vote of the removed one (thesis §4.2.2).
         """
-        changes = tuple(replace(change, member=self._named(change.member)) for change in action.changes)
+        changes = tuple(replace(change, member=self._resolve_member(change.member)) for change in action.changes)
         try:
             after, _ = member.membership.after(MembershipChange(changes, action.transition))
         except InputError:
@@ -417,14 +417,14 @@ class World:
             return
         member.raft.propose_change(changes, action.transition)
 
-    def _keep_snapshot(self, member: LabMember) -> int:
+    def _save_snapshot(self, member: LabMember) -> int:
         snapshot = member.snapshot()
         member.raft.offer_snapshot(snapshot)
         member.store.keep_snapshot(snapshot)
         return snapshot.index
 
     def _compact(self, member: LabMember) -> None:
-        index = self._keep_snapshot(member)
+        index = self._save_snapshot(member)
         member.raft.compact(index)
         member.store.compact(index)
 
@@ -437,12 +437,12 @@ class World:
     # -- clients -----------------------------------------------------------------
 
     def _request(self, request: Request) -> None:
-        client = self.clients.setdefault(request.client, Client(request.client))
+        client = self.clients.setdefault(request.client, LabClient(request.client))
         client.todo.append(request)
         if client.current is None:
             self._next_request(client)
 
-    def _next_request(self, client: Client) -> None:
+    def _next_request(self, client: LabClient) -> None:
         if not client.todo:
             client.current = None
             return
@@ -450,17 +450,17 @@ class World:
         client.serial += 1
         client.current = Command(client.number, client.serial, request.kind, request.key, request.value)
         client.invoked_ns = self.now
-        self._ask(client, client.serial)
+        self._send_request(client, client.serial)
 
-    def _ask(self, client: Client, serial: int) -> None:
+    def _send_request(self, client: LabClient, serial: int) -> None:
         """Send the current request to the presumed leader or a random member, and schedule a retry."""
         command = client.current
         if command is None or command.serial != serial:
             return
-        self._at(self.now + _RETRY_NS, self._ask, client, serial)
-        dice = self._chances["clients"]
+        self._schedule_event(self.now + _RETRY_NS, self._send_request, client, serial)
+        rng = self._streams["clients"]
         if not client.server:
-            client.server = self.leader if dice.chance(0.7) else dice.pick(list(self.members))
+            client.server = self.leader if rng.chance(0.7) else rng.pick(list(self.members))
         member = self.members.get(client.server)
         client.server = ""
         if member is None or not member.up:
@@ -470,7 +470,7 @@ class World:
             member.raft.read(key)
         elif member.raft.propose(command):
             member.waiting.add(key)
-        self._work(member)
+        self._process_ready(member)
 
     def _answer_reads(self, member: LabMember) -> None:
         waiting, member.reads = member.reads, deque()
@@ -480,9 +480,9 @@ class World:
                 continue
             command = self.clients[number].current
             if command is not None and command.serial == serial:
-                self._answer(member, number, serial, member.machine.read(command.key))
+                self._respond(member, number, serial, member.machine.read(command.key))
 
-    def _answer(self, member: LabMember, number: int, serial: int, answer: Values) -> None:
+    def _respond(self, member: LabMember, number: int, serial: int, answer: Values) -> None:
         client = self.clients[number]
         command = client.current
         if command is None or command.serial != serial:
@@ -491,9 +491,9 @@ class World:
         client.server = member.name
         # Issue the next request as a separate event, to avoid reentering this member's Ready loop.
         client.current = None
-        self._at(self.now + 1, self._after_answer, client)
+        self._schedule_event(self.now + 1, self._after_response, client)
 
-    def _after_answer(self, client: Client) -> None:
+    def _after_response(self, client: LabClient) -> None:
         if client.current is None:
             self._next_request(client)
 

@@ -21,20 +21,20 @@ from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.streams import Streams
-from k8slab.domain.taints import toleration_of
+from k8slab.domain.taints import parse_toleration
 from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import gpu_feasible, gpu_filters
-from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.routed_placer import RoutedPlacer
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.simulation.distributions import as_distribution
-from k8slab.simulation.runtime.fast_forward import PlayerPort, Stretch
+from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
 from k8slab.simulation.runtime.world import World
-from k8slab.simulation.workloads.arrival_controller import Arrivals
+from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.specs import (
     DaemonSet,
@@ -50,11 +50,11 @@ from k8slab.simulation.workloads.usage import PodUsage, Usage
 from k8slab.state.cluster_state import ClusterState
 from k8slab.units import amount, duration_ns
 
-PlacerMaker = Callable[[Policy, ClusterState, int], PlacerPort]
+PlacerFactory = Callable[[Policy, ClusterState, int], PlacerPort]
 
 
 def new_world(
-    cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int, placer: PlacerMaker | None = None
+    cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int, placer: PlacerFactory | None = None
 ) -> World:
     """Return a run at time 0, before any arrivals and without faults or autoscalers.
 
@@ -63,28 +63,28 @@ def new_world(
     POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
     clock = VirtualClock()
     streams = Streams(seed)
-    state = _as_spread_by_default(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)
+    state = _with_default_spread(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)
     sink = EventLog()
     kubelets = Kubelets(state)
-    births = _Births(streams, kubelets)
-    workloads = WorkloadController(state, sink, born=births)
-    births.workloads = workloads
+    initializer = _PodInitializer(streams, kubelets)
+    workloads = WorkloadController(state, sink, on_create=initializer)
+    initializer.workloads = workloads
     if gpu_filters(policy):
         workloads.daemon_filter = partial(_has_gpus_for, policy, state)
-    births.usage = usage = PodUsage(state, workloads)
-    bare = _Bare(state, streams, until_ns)
+    initializer.usage = usage = PodUsage(state, workloads)
+    bare = _BarePods(state, streams, until_ns)
     for part in parts:
         if isinstance(part, Workload | PodStream):
             bare.add(part, kubelets, usage)
         else:
-            births.add(workloads.add(_spec(part, state.schema)), part)
-    decides = _placer(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
+            initializer.add(workloads.add(_spec(part, state.schema)), part)
+    pod_placer = _placer(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
-    by_room = all(_decides_by_room(profile, cluster.objects) for profile in policy.profiles)
-    scheduler = SchedulingController(state, decides, sink, force=force, by_room=by_room)
+    capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
+    scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
-    if isinstance(decides, PlayerPort):
-        calendar.leaper = Stretch(state, clock, arrivals, kubelets, workloads, scheduler, decides, force=force)
+    if isinstance(pod_placer, FastForwardPlacerPort):
+        calendar.fast_forwarder = FastForwarder(state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force)
     return World(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage
     )
@@ -93,10 +93,10 @@ def new_world(
 def _placer(policy: Policy, state: ClusterState, seed: int, cluster: Cluster, parts: Sequence[Part]) -> PlacerPort:
     """Return a placer that can fast-forward, unless the run's pods use several profiles."""
     if not isinstance(policy, RoutedPolicy):
-        return Player(policy, state, seed=seed)
+        return IndexedPlacer(policy, state, seed=seed)
     existing = [pods for pods in (cluster.bound, cluster.nominated) if pods is not None]
     used = {policy.for_scheduler(name) for name in pods_by_scheduler([*parts, *existing])}
-    return Player(used.pop(), state, seed=seed) if len(used) == 1 else RoutedPlacer(policy, state, seed=seed)
+    return IndexedPlacer(used.pop(), state, seed=seed) if len(used) == 1 else RoutedPlacer(policy, state, seed=seed)
 
 
 def pod_templates(part: Part) -> Workload:
@@ -116,18 +116,18 @@ def _has_gpus_for(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Ma
     return gpu_feasible(policy, state.node_columns(), _one_pod(spec, state.schema).columns(state.schema))
 
 
-def _decides_by_room(policy: Policy, objects: ApiObjects) -> bool:
+def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
     """Return whether a pod without constraints is rejected only for node-local reasons.
 
     Other pods' anti-affinity also counts as such a reason. Overcommitting policies and default hard spread constraints
     do not qualify.
     """
-    defaults = [one for item in policy.filters if isinstance(item, PodTopologySpread) for one in item.defaults or ()]
-    spreads = any(one.hard for one in defaults) and bool(objects.services or objects.controllers)
+    defaults = [constraint for item in policy.filters if isinstance(item, PodTopologySpread) for constraint in item.defaults or ()]
+    spreads = any(constraint.hard for constraint in defaults) and bool(objects.services or objects.controllers)
     return not (policy.may_overfill or spreads)
 
 
-def _as_spread_by_default(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
+def _with_default_spread(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
     """Return the cluster with a selector for each Deployment and StatefulSet.
 
     kube-scheduler uses these selectors to apply default topology spread to pods that have no constraints of their own.
@@ -135,8 +135,8 @@ def _as_spread_by_default(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
     spread = [part for part in parts if isinstance(part, Deployment | StatefulSet)]
     if not spread:
         return cluster
-    mine = [Service(part.namespace, part.name, (Requirement(WORKLOAD, "In", (part.name,)),)) for part in spread]
-    return replace(cluster, objects=replace(cluster.objects, services=(*cluster.objects.services, *mine)))
+    selectors = [Service(part.namespace, part.name, (Requirement(WORKLOAD, "In", (part.name,)),)) for part in spread]
+    return replace(cluster, objects=replace(cluster.objects, services=(*cluster.objects.services, *selectors)))
 
 
 def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
@@ -151,7 +151,7 @@ def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
     return schema
 
 
-class _Bare:
+class _BarePods:
     """Allocates rows for pods that no workload owns, and collects their arrival times."""
 
     def __init__(self, state: ClusterState, streams: Streams, until_ns: int) -> None:
@@ -162,25 +162,25 @@ class _Bare:
         self._at: list[Ints] = []
         self._rows: list[Ints] = []
         # Nominated pods are already in the state, and the workload of a cluster dump lists them too.
-        self._waiting = {state.pod_name(row): row for row in state.pending_rows().tolist()}
+        self._pending = {state.pod_name(row): row for row in state.pending_rows().tolist()}
 
     def add(self, part: Workload | PodStream, kubelets: Kubelets, usage: PodUsage) -> None:
         """Add the pods of a trace, or draw the pods of a stream."""
         if isinstance(part, PodStream):
-            pods, at, lasting = self._drawn(part)
-            startup, uses, name = duration_ns(part.startup), part.usage, part.name
+            pods, at, lifetime_ns = self._draw_stream(part)
+            startup, pod_usage, name = duration_ns(part.startup), part.usage, part.name
         else:
-            pods, at, lasting = self._recorded(part)
-            startup, uses, name = 0, Usage(1.0, 1.0), "workload"
+            pods, at, lifetime_ns = self._read_trace(part)
+            startup, pod_usage, name = 0, Usage(1.0, 1.0), "workload"
         if not len(pods):
             return
         rows = np.full(len(pods), -1)
-        if self._waiting and isinstance(part, Workload):
-            rows[:] = [self._waiting.pop(pod, -1) for pod in pods.names]
+        if self._pending and isinstance(part, Workload):
+            rows[:] = [self._pending.pop(pod, -1) for pod in pods.names]
         new = rows < 0
         rows[new] = self._new_rows(pods if new.all() else pods.take(new), startup)
-        kubelets.set_lifetime(rows, lasting)
-        usage.set_share(rows, uses, self._streams.generator(f"usage/{name}"))
+        kubelets.set_lifetime(rows, lifetime_ns)
+        usage.set_share(rows, pod_usage, self._streams.generator(f"usage/{name}"))
         self._at.append(at[new])
         self._rows.append(rows[new])
 
@@ -191,34 +191,34 @@ class _Bare:
             startup_ns=startup_ns, arrived=False,
         )  # fmt: skip
 
-    def _drawn(self, stream: PodStream) -> tuple[Workload, Ints, Ints]:
+    def _draw_stream(self, stream: PodStream) -> tuple[Workload, Ints, Ints]:
         if stream.name in self._names:
             raise InputError(f"two streams are named {stream.name!r}; expected unique names")
         self._names.add(stream.name)
-        draws = {what: self._streams.generator(f"{what}/{stream.name}") for what in ("arrivals", "shapes", "lifetimes")}
-        at = stream.arrivals.times(self._until_ns, draws["arrivals"])
-        shapes = draws["shapes"].integers(len(stream.pods), size=len(at))
-        lasting = as_distribution(stream.lifetimes).draw(len(at), draws["lifetimes"])
-        return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(at))), at, lasting
+        rngs = {purpose: self._streams.generator(f"{purpose}/{stream.name}") for purpose in ("arrivals", "shapes", "lifetimes")}
+        at = stream.arrivals.times(self._until_ns, rngs["arrivals"])
+        shapes = rngs["shapes"].integers(len(stream.pods), size=len(at))
+        lifetime_ns = as_distribution(stream.lifetimes).draw(len(at), rngs["lifetimes"])
+        return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(at))), at, lifetime_ns
 
-    def _recorded(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
+    def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
         at = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
         order = np.argsort(at, kind="stable")
         order = order[at[order] < self._until_ns]
-        whole = len(order) == len(workload) and bool((np.diff(order) == 1).all())
-        pods = workload if whole else workload.take(order)
-        lasting = np.full(len(pods), NEVER) if pods.duration_ns is None else pods.duration_ns
-        return pods, at[order], lasting
+        unchanged = len(order) == len(workload) and bool((np.diff(order) == 1).all())
+        pods = workload if unchanged else workload.take(order)
+        lifetime_ns = np.full(len(pods), NEVER) if pods.duration_ns is None else pods.duration_ns
+        return pods, at[order], lifetime_ns
 
-    def arrivals(self) -> Arrivals:
+    def arrivals(self) -> ArrivalController:
         """Return the arrival controller, with pods ordered by time and then by row."""
-        none = [np.zeros(0, dtype=np.int64)]
-        at, rows = np.concatenate(self._at or none), np.concatenate(self._rows or none)
+        empty = [np.zeros(0, dtype=np.int64)]
+        at, rows = np.concatenate(self._at or empty), np.concatenate(self._rows or empty)
         order = np.argsort(at, kind="stable")
-        return Arrivals(self._state, at[order], rows[order])
+        return ArrivalController(self._state, at[order], rows[order])
 
 
-class _Births:
+class _PodInitializer:
     """Assigns lifetimes and usage to a workload's new pods, from separate random streams per workload."""
 
     usage: PodUsage
@@ -228,12 +228,12 @@ class _Births:
         self._streams = streams
         self._kubelets = kubelets
         self._parts: dict[int, Deployment | StatefulSet | Job | DaemonSet] = {}
-        self._dice: dict[int, tuple[np.random.Generator, np.random.Generator]] = {}
+        self._rngs: dict[int, tuple[np.random.Generator, np.random.Generator]] = {}
 
     def add(self, owner: int, part: Deployment | StatefulSet | Job | DaemonSet) -> None:
         """Register the workload with index `owner`."""
         self._parts[owner] = part
-        self._dice[owner] = (
+        self._rngs[owner] = (
             self._streams.generator(f"lifetimes/{part.name}"),
             self._streams.generator(f"usage/{part.name}"),
         )
@@ -242,11 +242,11 @@ class _Births:
 
     def __call__(self, rows: Ints, owner: int) -> None:
         part = self._parts[owner]
-        lifetimes, usage = self._dice[owner]
+        lifetimes, usage = self._rngs[owner]
         if isinstance(part, Job):
             self._kubelets.set_lifetime(rows, as_distribution(part.durations).draw(len(rows), lifetimes))
         # Read the requests at pod creation, because admission may have filled in defaults.
-        self.usage.describe(owner, self.workloads.spec(owner).request)
+        self.usage.set_declared_request(owner, self.workloads.spec(owner).request)
         self.usage.set_share(rows, part.usage, usage)
 
 
@@ -258,7 +258,7 @@ def _spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSche
         request=schema.vector({PODS: 1, **amounts}),
         namespace=part.namespace,
         labels={**part.pod_labels(), WORKLOAD: part.name},
-        tolerations=tuple(toleration_of(text) for text in part.tolerations),
+        tolerations=tuple(parse_toleration(text) for text in part.tolerations),
         priority=part.priority,
         spec=part.pod_spec(),
         startup_ns=duration_ns(part.startup),

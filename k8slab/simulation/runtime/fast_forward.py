@@ -1,8 +1,8 @@
 """Fast-forward through intervals in which pods only arrive, are scheduled and finish.
 
-Data structure. An interval is described by a `Course`: arrays of the next arrivals, completions and node joins, sorted
+Data structure. An interval is described by a `FastForwardInput`: arrays of the next arrivals, completions and node joins, sorted
 by time, plus the pending pods and the autoscaler's scan schedule. The placer simulates it in one compiled call and
-returns a `Lived`, whose event buffer is replayed into the state as one batch.
+returns a `FastForwardResult`, whose event buffer is replayed into the state as one batch.
 
 Invariant. Afterwards, the journal and all state columns equal those of a step-by-step run, row for row. An interval
 therefore ends before any event with other effects:
@@ -27,12 +27,12 @@ from typing import Final, Protocol, runtime_checkable
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.runtime.calendar import FarSighted
-from k8slab.application.scheduling.controller import SchedulingController, Waiting
+from k8slab.application.runtime.calendar import LookaheadController
+from k8slab.application.scheduling.controller import SchedulingController, UnschedulablePods
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
-from k8slab.domain.devices import asked_units, counts_devices
+from k8slab.domain.devices import device_requests, has_device_resources
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
 from k8slab.infrastructure.clocks import VirtualClock
@@ -41,31 +41,31 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     BOUND,
     JOINED,
     NO_JOINS,
-    NO_ROUNDS,
-    Course,
-    Ends,
-    Joins,
-    Lived,
-    Pods,
-    Rounds,
+    NO_SCANS,
+    Completions,
+    FastForwardInput,
+    FastForwardResult,
+    IntervalPods,
+    NodeJoins,
+    ScanSchedule,
 )
-from k8slab.simulation.node_autoscaling.cloud import Cloud, Joining
-from k8slab.simulation.workloads.arrival_controller import Arrivals
+from k8slab.simulation.node_autoscaling.cloud import Cloud, JoiningNode
+from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state import VERBS, ClusterState
 
 # The journal event type for each event code of the kernel.
-_TOLD: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
-_VERBS: Final = np.array([VERBS.index(verb) for verb in _TOLD], dtype=np.int8)
+_EVENT_TYPES: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
+_EVENT_CODES: Final = np.array([VERBS.index(verb) for verb in _EVENT_TYPES], dtype=np.int8)
 # Maximum arrivals per interval, so that progress callbacks run regularly.
-MOST: Final = 4096
+MAX_ARRIVALS: Final = 4096
 
 
 @runtime_checkable
-class PlayerPort(Protocol):
-    """A placer that can fast-forward. Implemented by `Player`."""
+class FastForwardPlacerPort(Protocol):
+    """A placer that can fast-forward. Implemented by `IndexedPlacer`."""
 
-    def live(self, course: Course, templates: Sequence[NodeTemplate] = ()) -> Lived | None:
+    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
         """Simulate an interval, or return None if it cannot be fast-forwarded.
 
         `templates` describes the nodes that join. Within a time step, nodes join first, then pods finish in row order,
@@ -79,22 +79,22 @@ class PlayerPort(Protocol):
         The caller must replay all resulting events into the state and then call `settle`.
         """
 
-    def settle(self) -> None:
+    def mark_synced(self) -> None:
         """Acknowledge that all simulated events have been replayed into the state."""
 
 
-class Stretch:
-    """Fast-forwards the arrival, kubelet, workload and scheduling controllers. Implements `LeaperPort`."""
+class FastForwarder:
+    """Fast-forwards the arrival, kubelet, workload and scheduling controllers. Implements `FastForwardPort`."""
 
     def __init__(
         self,
         state: ClusterState,
         clock: VirtualClock,
-        arrivals: Arrivals,
+        arrivals: ArrivalController,
         kubelets: Kubelets,
         workloads: WorkloadController,
         scheduler: SchedulingController,
-        placer: PlayerPort,
+        placer: FastForwardPlacerPort,
         *,
         force: bool = False,
     ) -> None:
@@ -107,159 +107,159 @@ class Stretch:
         self._placer = placer
         self._force = force
         self._cloud: Cloud | None = None
-        self._has_devices = counts_devices(state.schema.names)
+        self._has_devices = has_device_resources(state.schema.names)
         self.covers: tuple[ControllerPort, ...] = (arrivals, kubelets, workloads, scheduler)
 
-    def let_join(self, cloud: Cloud) -> None:
+    def add_cloud(self, cloud: Cloud) -> None:
         """Allow the nodes of a cloud to join during fast-forward intervals. Only the first cloud is accepted."""
         if self._cloud is None:
             self._cloud = cloud
             self.covers = (*self.covers, cloud)
 
-    def leap(
+    def fast_forward(
         self,
         before_ns: int,
-        beside: Collection[FarSighted] = (),
+        lookahead: Collection[LookaheadController] = (),
         *,
-        some_may_wait: bool = True,
+        allow_pending: bool = True,
         may_join: Callable[[NodeTemplate], bool] = lambda _: True,
-        heeded: Collection[int] = (),
-        rounds: Rounds | None = None,
+        watched_nodes: Collection[int] = (),
+        scans: ScanSchedule | None = None,
     ) -> bool:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none can be simulated."""
         now_ns = self._clock.now()
-        if not self._quiet(now_ns) or (self._scheduler.waiting and not some_may_wait):
+        if not self._is_idle(now_ns) or (self._scheduler.waiting and not allow_pending):
             return False
         starts_ns = self._workloads.next_ns(now_ns)
         before_ns = before_ns if starts_ns is None else min(before_ns, starts_ns)
-        joining, before_ns = ([], before_ns) if self._cloud is None else self._cloud.ahead(before_ns, may_join)
-        at, rows, before_ns = self._comes(before_ns)
-        due = [one.next_ns(now_ns) for one in beside]
-        for one in beside:
-            before_ns = one.look_ahead(now_ns, before_ns)
-        ends, before_ns = self._ends(before_ns, heeded)
+        joining, before_ns = ([], before_ns) if self._cloud is None else self._cloud.upcoming_joins(before_ns, may_join)
+        at, rows, before_ns = self._next_arrivals(before_ns)
+        due = [item.next_ns(now_ns) for item in lookahead]
+        for item in lookahead:
+            before_ns = item.look_ahead(now_ns, before_ns)
+        ends, before_ns = self._take_completions(before_ns, watched_nodes)
         if len(at) and at.item(-1) >= before_ns:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
-        joining = [one for one in joining if one.at_ns < before_ns]
-        some_ask = rounds is not None and rounds.every_ns > 0 and (self._scheduler.waiting or rounds.arrears.others)
-        if len(rows) or len(ends.row) or joining or some_ask:
-            pods, scheduler = self._pods(rows, some_may_wait), self._scheduler
-            course = Course(
+        joining = [item for item in joining if item.at_ns < before_ns]
+        may_scale_up = scans is not None and scans.period_ns > 0 and (self._scheduler.waiting or scans.deferred.other_pods)
+        if len(rows) or len(ends.row) or joining or may_scale_up:
+            pods, scheduler = self._pod_columns(rows, allow_pending), self._scheduler
+            interval = FastForwardInput(
                 before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
-                scheduler.rules(self._down_or(heeded)), self._as_columns(joining), rounds or NO_ROUNDS,
+                scheduler.retry_rules(self._blocked_nodes(watched_nodes)), self._join_columns(joining), scans or NO_SCANS,
             )  # fmt: skip
-            stop_ns = self._live(course, [one.template for one in joining])
-        for one in beside:
-            one.go_back(stop_ns)
+            stop_ns = self._simulate(interval, [item.template for item in joining])
+        for item in lookahead:
+            item.roll_back(stop_ns)
         # There is no progress if the first time step must run individually.
-        return self._state.version != version or due != [one.next_ns(now_ns) for one in beside]
+        return self._state.version != version or due != [item.next_ns(now_ns) for item in lookahead]
 
-    def _quiet(self, now_ns: int) -> bool:
+    def _is_idle(self, now_ns: int) -> bool:
         """Return whether the covered controllers have no work due now and their future work is predictable."""
-        for loop in (self._kubelets, self._workloads, self._scheduler):
-            at_ns = loop.next_ns(now_ns)
+        for controller in (self._kubelets, self._workloads, self._scheduler):
+            at_ns = controller.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
                 return False
-        plain = self._scheduler.queue.plain
-        return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.foreseeable
+        plain = self._scheduler.queue.capacity_only
+        return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.predictable
 
-    def _minds_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
+    def _uses_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the pods that use node devices, which are chosen at binding."""
         if not self._state.node_devices.capacity.any():
             return np.zeros(len(rows), dtype=np.bool_)
-        return asked_units(self._state.schema.names, self._state.pod_request[rows]) > 0
+        return device_requests(self._state.schema.names, self._state.pod_request[rows]) > 0
 
-    def _down_or(self, heeded: Collection[int]) -> npt.NDArray[np.bool_]:
+    def _blocked_nodes(self, watched_nodes: Collection[int]) -> npt.NDArray[np.bool_]:
         """Return a mask of the nodes that are down or watched."""
         nodes = self._kubelets.nodes_down
-        if heeded:
+        if watched_nodes:
             nodes = with_room(nodes, self._state.node_count).copy()
-            nodes[[*heeded]] = True
+            nodes[[*watched_nodes]] = True
         return nodes
 
-    def _as_columns(self, joining: Sequence[Joining]) -> Joins:
+    def _join_columns(self, joining: Sequence[JoiningNode]) -> NodeJoins:
         if not joining:
             return NO_JOINS
         new = np.arange(self._state.node_count, self._state.node_count + len(joining))
         at_ns, groups, _ = zip(*joining, strict=True)
-        return Joins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
+        return NodeJoins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
 
-    def _ordinary(self, rows: Ints, lasting: Ints) -> npt.NDArray[np.bool_]:
+    def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the pods that can be fast-forwarded, which have a positive lifetime and use no devices."""
-        return (lasting > 0) & ~self._minds_devices(rows) if self._has_devices else lasting > 0
+        return (lifetime_ns > 0) & ~self._uses_devices(rows) if self._has_devices else lifetime_ns > 0
 
-    def _comes(self, before_ns: int) -> tuple[Ints, Ints, int]:
+    def _next_arrivals(self, before_ns: int) -> tuple[Ints, Ints, int]:
         """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
         at, rows = self._arrivals.ahead(before_ns)
-        if len(at) > MOST:
-            return self._comes(int(at[MOST]))
-        ordinary = self._ordinary(rows, self._kubelets.lifetime(rows))
-        if np.count_nonzero(ordinary) < len(rows):
-            return self._comes(int(at[ordinary.argmin()]))
+        if len(at) > MAX_ARRIVALS:
+            return self._next_arrivals(int(at[MAX_ARRIVALS]))
+        eligible = self._is_eligible(rows, self._kubelets.lifetime(rows))
+        if np.count_nonzero(eligible) < len(rows):
+            return self._next_arrivals(int(at[eligible.argmin()]))
         if self._kubelets.watched:
             # Assume that every pod starts as early as possible. A pod that stays pending can only fail later.
-            waiting_ns = self._kubelets.foreseen(self._scheduler.waiting_rows, self._clock.now())
-            before_ns = min(before_ns, waiting_ns, self._kubelets.foreseen(rows, at))
+            waiting_ns = self._kubelets.first_fault_ns(self._scheduler.waiting_rows, self._clock.now())
+            before_ns = min(before_ns, waiting_ns, self._kubelets.first_fault_ns(rows, at))
         return at, rows, before_ns
 
-    def _ends(self, before_ns: int, heeded: Collection[int]) -> tuple[Ends, int]:
+    def _take_completions(self, before_ns: int, watched_nodes: Collection[int]) -> tuple[Completions, int]:
         """Take the next completions from the kubelets. Also return the latest end of the interval that they allow."""
         (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
         if self._has_devices:
-            before_ns = int(at_ns[self._minds_devices(rows)].min(initial=before_ns))
+            before_ns = int(at_ns[self._uses_devices(rows)].min(initial=before_ns))
         nodes = self._state.pod_node[rows].astype(np.int64)
-        if heeded and not set(heeded).isdisjoint(nodes.tolist()):
-            before_ns = int(at_ns[np.isin(nodes, [*heeded])].min(initial=before_ns))
-        return Ends(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
+        if watched_nodes and not set(watched_nodes).isdisjoint(nodes.tolist()):
+            before_ns = int(at_ns[np.isin(nodes, [*watched_nodes])].min(initial=before_ns))
+        return Completions(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
 
-    def _pods(self, coming: Ints, some_may_wait: bool) -> Pods:
+    def _pod_columns(self, arriving: Ints, allow_pending: bool) -> IntervalPods:
         """Return the columns of the arriving pods, followed by those of the pending pods."""
-        state, queue, come = self._state, self._scheduler.queue, len(coming)
-        rows = np.concatenate([coming, queue.rows])
-        lasting, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
-        kind, refusals, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
-        may_go = self._ordinary(rows, lasting)
-        if len(rows) > come:
-            refusals[come:], since_ns[come:], sequence[come:] = queue.refusals, queue.since_ns, queue.sequence
-            may_go &= state.pod_owner[rows] < 0
-        if some_may_wait:
-            may_wait = state.plain(rows) & ~self._scheduler.helped_by_others_ever(rows)
+        state, queue, arrival_count = self._state, self._scheduler.queue, len(arriving)
+        rows = np.concatenate([arriving, queue.rows])
+        lifetime_ns, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
+        kind, rejections, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
+        may_bind = self._is_eligible(rows, lifetime_ns)
+        if len(rows) > arrival_count:
+            rejections[arrival_count:], since_ns[arrival_count:], sequence[arrival_count:] = queue.failures, queue.since_ns, queue.sequence
+            may_bind &= state.pod_owner[rows] < 0
+        if allow_pending:
+            may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
         else:
             may_wait = np.zeros(len(rows), dtype=np.bool_)
         priority = state.pod_priority[rows].astype(np.int64)
-        return Pods(rows, kind, lasting, priority, may_wait, may_go, refusals, since_ns, sequence)
+        return IntervalPods(rows, kind, lifetime_ns, priority, may_wait, may_bind, rejections, since_ns, sequence)
 
-    def _live(self, course: Course, templates: Sequence[NodeTemplate]) -> int:
+    def _simulate(self, interval: FastForwardInput, templates: Sequence[NodeTemplate]) -> int:
         """Simulate as much of the interval as possible. Return the first time that was not simulated."""
-        lived, ends = self._placer.live(course, templates), course.ends
-        stop_ns = self._clock.now() if lived is None else lived.before_ns
+        result, ends = self._placer.fast_forward(interval, templates), interval.completions
+        stop_ns = self._clock.now() if result is None else result.before_ns
         if len(ends.row) and ends.at_ns.item(-1) >= stop_ns:
             later = ends.at_ns.searchsorted(stop_ns)
             self._kubelets.put_back(ends.at_ns[later:], ends.row[later:])
-        if lived is not None and len(lived.told.at_ns):
-            self._take(course, lived)
+        if result is not None and len(result.events.at_ns):
+            self._apply(interval, result)
         return stop_ns
 
-    def _take(self, course: Course, lived: Lived) -> None:
+    def _apply(self, interval: FastForwardInput, result: FastForwardResult) -> None:
         """Apply the result to the state and to the covered controllers."""
-        told, pods = lived.told, course.pods
-        verbs = told.verb.tobytes()
+        events, pods = result.events, interval.pods
+        event_types = events.event_type.tobytes()
         if self._cloud is not None:
-            self._cloud.join_ahead(verbs.count(JOINED))
-        self._state.play(told.at_ns, _VERBS.take(told.verb), told.pod, told.node, force=self._force)
-        self._clock.sleep_until(told.at_ns.item(-1))
-        self._placer.settle()
-        if BOUND in verbs:
-            (bound,) = (told.verb == BOUND).nonzero()
-            self._kubelets.started(told.pod[bound], told.at_ns[bound])
-        self._arrivals.advance(verbs.count(ADDED))
-        line, waiting = lived.line, self._scheduler.queue
-        if len(line) or len(waiting):
-            social = np.zeros(len(line), dtype=np.bool_)
-            waiting = Waiting(
-                pods.row[line], pods.sequence[line], pods.refusals[line], pods.since_ns[line], ~social, social
+            self._cloud.join_ahead(event_types.count(JOINED))
+        self._state.play(events.at_ns, _EVENT_CODES.take(events.event_type), events.pod, events.node, force=self._force)
+        self._clock.sleep_until(events.at_ns.item(-1))
+        self._placer.mark_synced()
+        if BOUND in event_types:
+            (bound,) = (events.event_type == BOUND).nonzero()
+            self._kubelets.started(events.pod[bound], events.at_ns[bound])
+        self._arrivals.advance(event_types.count(ADDED))
+        pending, waiting = result.queue, self._scheduler.queue
+        if len(pending) or len(waiting):
+            has_affinity = np.zeros(len(pending), dtype=np.bool_)
+            waiting = UnschedulablePods(
+                pods.row[pending], pods.sequence[pending], pods.failures[pending], pods.since_ns[pending], ~has_affinity, has_affinity
             )
-        self._scheduler.lived(waiting, lived.sequence, lived.tried, lived.refused_ns, pods.row[lived.refused])
-        self._kubelets.passed_over()
-        self._workloads.passed_over()
+        self._scheduler.apply_fast_forward(waiting, result.sequence, result.attempts, result.failed_ns, pods.row[result.failed])
+        self._kubelets.skip_journal()
+        self._workloads.skip_journal()

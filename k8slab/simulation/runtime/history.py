@@ -17,12 +17,12 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.state import VERBS, ClusterState
 
-_V: Final = {verb: code for code, verb in enumerate(VERBS)}
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
 _READY: Final = NODE_STATES.index(NodeState.READY)
 
 
 @dataclass(frozen=True, eq=False)
-class Steps:
+class StepFunction:
     """A step function that starts at 0 and adds `change[k]` at `at_ns[k]`.
 
     at_ns  : int64[K], sorted
@@ -46,8 +46,8 @@ class Steps:
         # The integral up to t is t * value(t) - sum(change * time of change).
         where = np.searchsorted(self.at_ns, at_ns, side="right")
         total = np.concatenate([[0.0], np.cumsum(self.change, dtype=np.float64)])[where]
-        missed = np.concatenate([[0.0], np.cumsum(self.change.astype(np.float64) * self.at_ns)])[where]
-        return np.asarray(total * at_ns - missed)
+        offset = np.concatenate([[0.0], np.cumsum(self.change.astype(np.float64) * self.at_ns)])[where]
+        return np.asarray(total * at_ns - offset)
 
 
 class Resizes(NamedTuple):
@@ -62,15 +62,15 @@ class Resizes(NamedTuple):
     growth: Mapping[int, Ints]
 
     @classmethod
-    def told(cls, sink: EventLog, schema: ResourceSchema) -> Resizes:
+    def from_events(cls, sink: EventLog, schema: ResourceSchema) -> Resizes:
         """Read the resizes from the `right_sizing` table."""
-        told = sink.columns("right_sizing")
-        done = told["action"] == "resize"
+        events = sink.columns("right_sizing")
+        resized = events["action"] == "resize"
         growth = {
-            schema.index(name): (told[column] - told[f"{column}_before"])[done]
+            schema.index(name): (events[column] - events[f"{column}_before"])[resized]
             for name, column in ((CPU, "cpu_milli"), (MEMORY, "memory_bytes"))
         }
-        return cls(told["time_ns"][done], told["pod_row"][done], growth)
+        return cls(events["time_ns"][resized], events["pod_row"][resized], growth)
 
 
 class History:
@@ -85,15 +85,15 @@ class History:
         self, state: ClusterState, until_ns: int, node_states: npt.NDArray[np.int8], resizes: Resizes
     ) -> None:
         self.state = state
-        self._first_states = node_states
+        self._initial_states = node_states
         self._resizes = resizes
         self.until_ns = until_ns
         journal = state.journal.columns()
-        self._time, self._verb = journal["time_ns"], journal["verb"]
+        self._time, self._event_type = journal["time_ns"], journal["verb"]
         self._pod, self._node, self._value = journal["pod_row"], journal["node_row"], journal["value"]
 
-    def _where(self, *verbs: str) -> npt.NDArray[np.bool_]:
-        return np.isin(self._verb, [_V[verb] for verb in verbs])
+    def _where(self, *event_types: str) -> npt.NDArray[np.bool_]:
+        return np.isin(self._event_type, [_EVENT_CODES[event_type] for event_type in event_types])
 
     # -- pods ----------------------------------------------------------------------------
 
@@ -125,28 +125,28 @@ class History:
     @cached_property
     def pending_ns(self) -> Ints:
         """int64[P]: the total time that each pod was pending, up to the end of the run."""
-        came, found = self._waits()
+        entered, exited = self._pending_transitions()
         total = np.zeros(self.state.pod_count, dtype=np.int64)
-        np.add.at(total, self._pod[found], self._time[found])
-        np.subtract.at(total, self._pod[came], self._time[came])
-        still = np.zeros_like(total)
-        np.add.at(still, self._pod[came], 1)
-        np.subtract.at(still, self._pod[found], 1)
-        return np.asarray(total + still * self.until_ns)
+        np.add.at(total, self._pod[exited], self._time[exited])
+        np.subtract.at(total, self._pod[entered], self._time[entered])
+        still_pending = np.zeros_like(total)
+        np.add.at(still_pending, self._pod[entered], 1)
+        np.subtract.at(still_pending, self._pod[exited], 1)
+        return np.asarray(total + still_pending * self.until_ns)
 
-    def _first(self, *verbs: str) -> Ints:
+    def _first(self, *event_types: str) -> Ints:
         at = np.full(self.state.pod_count, NEVER, dtype=np.int64)
-        chosen = self._where(*verbs)
+        chosen = self._where(*event_types)
         np.minimum.at(at, self._pod[chosen], self._time[chosen])
         return at
 
-    def _count(self, verb: str) -> Ints:
-        return np.bincount(self._pod[self._where(verb)], minlength=self.state.pod_count)
+    def _count(self, event_type: str) -> Ints:
+        return np.bincount(self._pod[self._where(event_type)], minlength=self.state.pod_count)
 
-    def _waits(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
+    def _pending_transitions(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
         """Return masks of the journal entries at which a pod starts and stops being pending."""
-        nowhere = self._where("FINISHED", "POD_REMOVED") & (self._node < 0)
-        first_end = nowhere & (self._time == self._ended_of(self._pod)) & ~self._ended_before()
+        ended_unbound = self._where("FINISHED", "POD_REMOVED") & (self._node < 0)
+        first_end = ended_unbound & (self._time == self._ended_of(self._pod)) & ~self._ended_before()
         return self._where("POD_ADDED", "UNBOUND"), self._where("BOUND") | first_end
 
     def _ended_of(self, pods: Ints) -> Ints:
@@ -157,93 +157,93 @@ class History:
         """Return bool[J]: the journal entries that delete a pod that had already finished."""
         ends = np.flatnonzero(self._where("FINISHED", "POD_REMOVED"))
         _, first = np.unique(self._pod[ends], return_index=True)
-        again = np.zeros(len(self._time), dtype=np.bool_)
-        again[np.delete(ends, first)] = True
-        return again
+        repeated = np.zeros(len(self._time), dtype=np.bool_)
+        repeated[np.delete(ends, first)] = True
+        return repeated
 
     # -- the cluster over time ----------------------------------------------------------------
 
     @cached_property
-    def pending(self) -> Steps:
+    def pending(self) -> StepFunction:
         """The number of pending pods."""
-        came, found = self._waits()
-        return self._steps(came, found)
+        entered, exited = self._pending_transitions()
+        return self._steps(entered, exited)
 
     @cached_property
-    def running(self) -> Steps:
+    def running(self) -> StepFunction:
         """The number of bound pods."""
-        return self._steps(*self._holds())
+        return self._steps(*self._binding_transitions())
 
-    def requested(self, resource: int) -> Steps:
+    def requested(self, resource: int) -> StepFunction:
         """Return the bound pods' total request for a resource, excluding usage not attributed to a pod."""
-        at_ns, _, change = self._asked(resource)
-        return Steps(at_ns, change)
+        at_ns, _, change = self._request_changes(resource)
+        return StepFunction(at_ns, change)
 
-    def pods_of(self, owner: int) -> Steps:
+    def pods_of(self, owner: int) -> StepFunction:
         """Return the number of bound pods of a workload."""
         at, change, owners = self._owned
-        mine = owners == owner
-        return Steps(at[mine], change[mine])
+        owned = owners == owner
+        return StepFunction(at[owned], change[owned])
 
     @cached_property
     def _owned(self) -> tuple[Ints, Ints, npt.NDArray[np.int32]]:
         """The bindings and releases of workload pods: time, +1 or -1, and workload index."""
-        up, down = self._holds()
+        up, down = self._binding_transitions()
         chosen = np.flatnonzero(up | down)
         owners = self.state.pod_owner[self._pod[chosen]]
         chosen, owners = chosen[owners >= 0], owners[owners >= 0]
         return self._time[chosen], np.where(up[chosen], 1, -1), owners
 
-    def held(self, weight: npt.NDArray[Any]) -> Steps:
+    def bound_total(self, weight: npt.NDArray[Any]) -> StepFunction:
         """Return the sum of a per-pod weight, shape [P], over the bound pods."""
         return self._weighted(weight)
 
     @cached_property
-    def ready_nodes(self) -> Steps:
+    def ready_nodes(self) -> StepFunction:
         """The number of nodes that are ready and not cordoned."""
         return self._node_steps(np.ones(self.state.node_count, dtype=np.int64))
 
-    def usable(self, resource: int) -> Steps:
+    def usable(self, resource: int) -> StepFunction:
         """Return the ready nodes' total allocatable amount of a resource."""
         return self._node_steps(self.state.allocatable[resource])
 
-    def _holds(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
-        gone = self._where("UNBOUND", "FINISHED", "POD_REMOVED") & (self._node >= 0)
-        return self._where("BOUND"), gone
+    def _binding_transitions(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
+        released = self._where("UNBOUND", "FINISHED", "POD_REMOVED") & (self._node >= 0)
+        return self._where("BOUND"), released
 
-    def _steps(self, up: npt.NDArray[np.bool_], down: npt.NDArray[np.bool_]) -> Steps:
+    def _steps(self, up: npt.NDArray[np.bool_], down: npt.NDArray[np.bool_]) -> StepFunction:
         chosen = up | down
-        return Steps(self._time[chosen], np.where(up[chosen], 1, -1))
+        return StepFunction(self._time[chosen], np.where(up[chosen], 1, -1))
 
-    def _weighted(self, weight: npt.NDArray[Any]) -> Steps:
-        up, down = self._holds()
+    def _weighted(self, weight: npt.NDArray[Any]) -> StepFunction:
+        up, down = self._binding_transitions()
         chosen = up | down
-        return Steps(self._time[chosen], np.where(up[chosen], 1, -1) * weight[self._pod[chosen]])
+        return StepFunction(self._time[chosen], np.where(up[chosen], 1, -1) * weight[self._pod[chosen]])
 
-    def node_counts(self, verb: str) -> Ints:
+    def node_counts(self, event_type: str) -> Ints:
         """Return int64[N]: the number of journal entries of one event type for each node."""
-        return np.bincount(self._node[self._where(verb)], minlength=self.state.node_count)
+        return np.bincount(self._node[self._where(event_type)], minlength=self.state.node_count)
 
     def node_means(self, resource: int) -> npt.NDArray[np.float64]:
         """Return float64[N]: the time-weighted mean of the pod requests on each node."""
-        at_ns, node, change = self._asked(resource)
+        at_ns, node, change = self._request_changes(resource)
         area = change.astype(np.float64) * (self.until_ns - at_ns)
         sums = np.bincount(node, weights=area, minlength=self.state.node_count)
         return np.asarray(sums / max(self.until_ns, 1))
 
-    def _asked(self, resource: int) -> tuple[Ints, Ints, Ints]:
+    def _request_changes(self, resource: int) -> tuple[Ints, Ints, Ints]:
         """Return the time, node and amount of each change in the bound pods' requests for a resource."""
-        up, down = self._holds()
+        up, down = self._binding_transitions()
         chosen = up | down
         at_ns, node, pod = self._time[chosen], self._node[chosen], self._pod[chosen]
-        asked = self.state.pod_request[:, resource]
+        requests = self.state.pod_request[:, resource]
         resized, growth = self._resizes.pod_rows, self._resizes.growth.get(resource)
         if growth is None or not len(growth):
-            return at_ns, node, np.where(up[chosen], 1, -1) * asked[pod]
+            return at_ns, node, np.where(up[chosen], 1, -1) * requests[pod]
         # A workload pod is bound only once, so it adds its first request and releases its last.
-        first = asked.copy()
+        first = requests.copy()
         np.subtract.at(first, resized, growth)
-        change = np.concatenate([np.where(up[chosen], first[pod], -asked[pod]), growth])
+        change = np.concatenate([np.where(up[chosen], first[pod], -requests[pod]), growth])
         at_ns = np.concatenate([at_ns, self._resizes.at_ns])
         node = np.concatenate([node, self.state.pod_last_node[resized]])
         order = np.argsort(at_ns, kind="stable")
@@ -253,30 +253,30 @@ class History:
     def ready_ns(self) -> Ints:
         """int64[N]: the total time that each node was ready."""
         total = np.zeros(self.state.node_count, dtype=np.int64)
-        for node, at_ns, now in self._turns():
-            total[node] += self.until_ns - at_ns if now else at_ns - self.until_ns
+        for node, at_ns, is_ready in self._readiness_changes():
+            total[node] += self.until_ns - at_ns if is_ready else at_ns - self.until_ns
         return total
 
-    def _node_steps(self, weight: Ints) -> Steps:
+    def _node_steps(self, weight: Ints) -> StepFunction:
         """Return the sum of a per-node weight over the ready nodes."""
-        turns = self._turns()
-        change = [int(weight[node]) if now else -int(weight[node]) for node, _, now in turns]
-        return Steps(np.array([at for _, at, _ in turns], dtype=np.int64), np.array(change, dtype=np.int64))
+        changes = self._readiness_changes()
+        change = [int(weight[node]) if is_ready else -int(weight[node]) for node, _, is_ready in changes]
+        return StepFunction(np.array([at for _, at, _ in changes], dtype=np.int64), np.array(change, dtype=np.int64))
 
-    def _turns(self) -> list[tuple[int, int, bool]]:
+    def _readiness_changes(self) -> list[tuple[int, int, bool]]:
         """Return (node row, time, is ready) for each change in a node's readiness."""
-        turns = []
+        changes = []
         ready = np.zeros(self.state.node_count, dtype=np.bool_)
         for k in np.flatnonzero(self._where("NODE_ADDED", "NODE_STATE", "NODE_REMOVED")).tolist():
             node = int(self._node[k])
-            now = self._is_ready(int(self._verb[k]), node, int(self._value[k]))
-            if now != ready[node]:
-                turns.append((node, int(self._time[k]), now))
-                ready[node] = now
-        return turns
+            is_ready = self._is_ready(int(self._event_type[k]), node, int(self._value[k]))
+            if is_ready != ready[node]:
+                changes.append((node, int(self._time[k]), is_ready))
+                ready[node] = is_ready
+        return changes
 
-    def _is_ready(self, verb: int, node: int, value: int) -> bool:
+    def _is_ready(self, event_type: int, node: int, value: int) -> bool:
         """Return whether a node is ready after a journal entry. Nodes added during the run start ready."""
-        if verb == _V["NODE_ADDED"]:
-            return node >= len(self._first_states) or int(self._first_states[node]) == _READY
-        return verb == _V["NODE_STATE"] and value == _READY
+        if event_type == _EVENT_CODES["NODE_ADDED"]:
+            return node >= len(self._initial_states) or int(self._initial_states[node]) == _READY
+        return event_type == _EVENT_CODES["NODE_STATE"] and value == _READY

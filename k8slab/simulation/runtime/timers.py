@@ -11,14 +11,14 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.state.tables import Column
 
-_LEAST: Final = 64
+_INITIAL_CAPACITY: Final = 64
 
 
 class Timers:
     """One timer per row, in a compiled min-heap ordered by time and then by row."""
 
     def __init__(self) -> None:
-        self._heap: Ints = np.empty((2, _LEAST), dtype=np.int64)
+        self._heap: Ints = np.empty((2, _INITIAL_CAPACITY), dtype=np.int64)
         self._taken = np.empty_like(self._heap)
         self._due = Column(np.int64, fill=NEVER)
         self._size = 0
@@ -34,9 +34,9 @@ class Timers:
 
     def put(self, at_ns: Ints, rows: Ints) -> None:
         """Set or replace the timers of the rows. Both arrays are int64[n], and NEVER clears a timer."""
-        room, wanted = self._heap.shape[1], self._size + len(rows)
-        if wanted > room:
-            self._heap = np.concatenate([self._heap, np.empty((2, max(room, wanted - room)), dtype=np.int64)], axis=1)
+        capacity, needed = self._heap.shape[1], self._size + len(rows)
+        if needed > capacity:
+            self._heap = np.concatenate([self._heap, np.empty((2, max(capacity, needed - capacity)), dtype=np.int64)], axis=1)
             self._taken = np.empty_like(self._heap)
         self._size = kernels.timers.put(self._heap, self._size, self._due.view, at_ns, rows)
 
@@ -46,5 +46,5 @@ class Timers:
 
     def take_before(self, before_ns: int) -> tuple[Ints, Ints]:
         """Remove the timers due before `before_ns`, and return their times and rows, int64[n], in order."""
-        self._size, count = kernels.timers.take_before(self._heap, self._size, self._due.view, before_ns, self._taken)
+        self._size, count = kernels.timers.pop_before(self._heap, self._size, self._due.view, before_ns, self._taken)
         return self._taken[0, :count].copy(), self._taken[1, :count].copy()

@@ -31,7 +31,7 @@ class JoinWatcher(NamedTuple):
     """
 
     joined: Callable[[Ints, int], None]
-    foresee: Callable[[int, str, Mapping[str, str], int], int]
+    predict: Callable[[int, str, Mapping[str, str], int], int]
 
 
 @dataclass(eq=False)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.application.admission.controller import Admission
+from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
 
 
-class Arrivals:
+class ArrivalController:
     """Makes pods arrive by moving a cursor over their sorted arrival times.
 
     at_ns    : int64[n], sorted
@@ -18,7 +18,7 @@ class Arrivals:
     """
 
     # Admission control, if enabled. A rejected pod never arrives.
-    gate: Admission | None = None
+    gate: AdmissionController | None = None
     name = "arrivals"
     rank: int = Rank.ARRIVALS
 
@@ -50,5 +50,5 @@ class Arrivals:
             rows = rows[self.gate.screen(rows, now_ns)]
         self._state.arrive(rows)
         if self.gate is not None:
-            self.gate.fill(rows)
+            self.gate.apply_defaults(rows)
         self.advance(last - first)

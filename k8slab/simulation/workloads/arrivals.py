@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.limits import BURSTS, PODS
-from k8slab.simulation.distributions import Span
+from k8slab.simulation.distributions import Duration
 from k8slab.units import duration_ns
 
 DAY_NS: Final = 86_400 * SECOND_NS
@@ -48,7 +48,7 @@ class Poisson:
         The mean time between arrivals, such as "5s", or a number of seconds.
     """
 
-    every: Span
+    every: Duration
 
     def __post_init__(self) -> None:
         duration_ns(self.every, "Poisson, every", least_ns=1)
@@ -89,10 +89,10 @@ class Diurnal:
         The length of one cycle.
     """
 
-    every: Span
+    every: Duration
     swing: float = 0.5
-    peak: Span = "14h"
-    period: Span = "24h"
+    peak: Duration = "14h"
+    period: Duration = "24h"
 
     def __post_init__(self) -> None:
         duration_ns(self.every, "Diurnal, every", least_ns=1)
@@ -141,10 +141,10 @@ class Bursts:
         The mean length of a burst.
     """
 
-    every: Span
-    burst_every: Span
-    quiet: Span = "50m"
-    burst: Span = "10m"
+    every: Duration
+    burst_every: Duration
+    quiet: Duration = "50m"
+    burst: Duration = "10m"
 
     def __post_init__(self) -> None:
         for name in ("every", "burst_every", "quiet", "burst"):

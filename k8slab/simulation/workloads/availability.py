@@ -13,12 +13,12 @@ from k8slab.state import VERBS
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
-_V: Final = {verb: code for code, verb in enumerate(VERBS)}
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
 _BEGINS: Final = ("BOUND", "RESTARTED", "READY")
 _ENDS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED", "LEAVING")
 
 
-class Spells(NamedTuple):
+class PodIntervals(NamedTuple):
     """The intervals in which pods were ready on a node, according to the journal.
 
     pod_rows, node_rows, start_ns, end_ns : int64[S], with end_ns > start_ns
@@ -30,7 +30,7 @@ class Spells(NamedTuple):
     end_ns: Ints
 
 
-class Steps(NamedTuple):
+class CountSeries(NamedTuple):
     """A count over time, which is 0 before the first entry.
 
     at_ns : int64[K]  strictly ascending
@@ -41,76 +41,76 @@ class Steps(NamedTuple):
     value: Ints
 
 
-def ready_spells(world: World) -> Spells:
+def ready_intervals(world: World) -> PodIntervals:
     """Return the intervals in which pods were ready. A terminating pod is not ready."""
     journal = world.state.journal.columns()
-    chosen = np.isin(journal["verb"], [_V[verb] for verb in (*_BEGINS, *_ENDS)])
-    pod, verb = journal["pod_row"][chosen], journal["verb"][chosen]
+    chosen = np.isin(journal["verb"], [_EVENT_CODES[event] for event in (*_BEGINS, *_ENDS)])
+    pod, event = journal["pod_row"][chosen], journal["verb"][chosen]
     time, value, node = journal["time_ns"][chosen], journal["value"][chosen], journal["node_row"][chosen]
     order = np.argsort(pod, kind="stable")
-    pod, verb, time, value, node = (column[order] for column in (pod, verb, time, value, node))
-    ready = _ready_from(world, pod, verb, time, value)
+    pod, event, time, value, node = (column[order] for column in (pod, event, time, value, node))
+    ready = _ready_from(world, pod, event, time, value)
     # An interval lasts until the pod's next journal entry.
     ends = np.where(np.append(pod[1:] == pod[:-1], False), np.append(time[1:], 0), world.clock.now())
-    on = _last(node, verb == _V["BOUND"])
-    gone = _gone(verb, value, pod)
-    there = (ready < ends) & ~gone
-    return Spells(pod[there], on[there], ready[there], ends[there])
+    bound_node = _forward_fill(node, event == _EVENT_CODES["BOUND"])
+    terminating = _is_terminating(event, value, pod)
+    valid = (ready < ends) & ~terminating
+    return PodIntervals(pod[valid], bound_node[valid], ready[valid], ends[valid])
 
 
-def _ready_from(world: World, pod: Ints, verb: Ints, time: Ints, value: Ints) -> Ints:
+def _ready_from(world: World, pod: Ints, event: Ints, time: Ints, value: Ints) -> Ints:
     startup = world.state.pod_startup_ns[pod]
     ready = np.full(len(pod), NEVER)
-    bound, again, said = (verb == _V[name] for name in _BEGINS)
+    bound, restarted, reported = (event == _EVENT_CODES[name] for name in _BEGINS)
     ready[bound] = time[bound] + startup[bound]
-    later = again & (value < NEVER)
+    later = restarted & (value < NEVER)
     ready[later] = value[later] + startup[later]
-    ready[said] = np.maximum(value[said], time[said])
+    ready[reported] = np.maximum(value[reported], time[reported])
     return ready
 
 
-def _last(values: Ints, where: np.ndarray) -> Ints:
+def _forward_fill(values: Ints, where: np.ndarray) -> Ints:
     """Forward-fill the values at the positions where `where` is true."""
-    place = np.maximum.accumulate(np.where(where, np.arange(len(values)), -1))
-    return np.where(place >= 0, values[place], -1)
+    position = np.maximum.accumulate(np.where(where, np.arange(len(values)), -1))
+    return np.where(position >= 0, values[position], -1)
 
 
-def _gone(verb: Ints, value: Ints, pod: Ints) -> np.ndarray:
+def _is_terminating(event: Ints, value: Ints, pod: Ints) -> np.ndarray:
     """Return, for each entry, whether the pod has started terminating and has not been bound since."""
-    told = (verb == _V["LEAVING"]) & (value != 0)
-    places = np.arange(len(pod))
-    first = np.maximum.accumulate(np.where(np.append(True, pod[1:] != pod[:-1])[: len(pod)], places, -1))
-    last_told = np.maximum.accumulate(np.where(told, places, -1))
-    last_bound = np.maximum.accumulate(np.where(verb == _V["BOUND"], places, -1))
-    return np.asarray((last_told >= first) & (last_told > last_bound))
+    terminating = (event == _EVENT_CODES["LEAVING"]) & (value != 0)
+    positions = np.arange(len(pod))
+    first = np.maximum.accumulate(np.where(np.append(True, pod[1:] != pod[:-1])[: len(pod)], positions, -1))
+    last_terminating = np.maximum.accumulate(np.where(terminating, positions, -1))
+    last_bound = np.maximum.accumulate(np.where(event == _EVENT_CODES["BOUND"], positions, -1))
+    return np.asarray((last_terminating >= first) & (last_terminating > last_bound))
 
 
-def serving_spells(world: World, spells: Spells) -> Spells:
+def serving_intervals(world: World, intervals: PodIntervals) -> PodIntervals:
     """Remove the times at which a pod's node was down, whether or not the outage was detected."""
     if "node_faults" not in world.parts:
-        return spells
+        return intervals
     for node, start, end in zip(*(column.tolist() for column in world.parts["node_faults"].down), strict=True):
-        hit = (spells.node_rows == node) & (spells.start_ns < end) & (spells.end_ns > start)
-        struck = _take(spells, hit)
-        before = _take(struck._replace(end_ns=np.minimum(struck.end_ns, start)), struck.start_ns < start)
-        after = _take(struck._replace(start_ns=np.maximum(struck.start_ns, end)), struck.end_ns > end)
+        hit = (intervals.node_rows == node) & (intervals.start_ns < end) & (intervals.end_ns > start)
+        affected = _take(intervals, hit)
+        before = _take(affected._replace(end_ns=np.minimum(affected.end_ns, start)), affected.start_ns < start)
+        after = _take(affected._replace(start_ns=np.maximum(affected.start_ns, end)), affected.end_ns > end)
         # A later outage may split the remaining pieces again.
-        pieces = zip(_take(spells, ~hit), before, after, strict=True)
-        spells = Spells(*(np.concatenate(columns) for columns in pieces))
-    return spells
+        pieces = zip(_take(intervals, ~hit), before, after, strict=True)
+        intervals = PodIntervals(*(np.concatenate(columns) for columns in pieces))
+    return intervals
 
 
-def _take(spells: Spells, which: np.ndarray) -> Spells:
-    return Spells(*(column[which] for column in spells))
+def _take(intervals: PodIntervals, mask: np.ndarray) -> PodIntervals:
+    return PodIntervals(*(column[mask] for column in intervals))
 
 
-def workload_steps(world: World, spells: Spells, owner: int) -> Steps:
+def workload_steps(world: World, intervals: PodIntervals, owner: int) -> CountSeries:
     """Return the number of a workload's pods that the intervals cover, over time."""
-    mine = world.state.pod_owner[spells.pod_rows] == owner
-    at = np.concatenate([spells.start_ns[mine], spells.end_ns[mine]])
-    change = np.repeat([1, -1], int(mine.sum()))
-    instants, where = np.unique(at, return_inverse=True)
-    value = np.cumsum(np.bincount(where, weights=change, minlength=len(instants))).astype(np.int64)
+    owned = world.state.pod_owner[intervals.pod_rows] == owner
+    at = np.concatenate([intervals.start_ns[owned], intervals.end_ns[owned]])
+    change = np.repeat([1, -1], int(owned.sum()))
+    times, where = np.unique(at, return_inverse=True)
+    value = np.cumsum(np.bincount(where, weights=change, minlength=len(times))).astype(np.int64)
     # Intervals that last until the end of the run do not decrease the count.
-    lived = instants < world.clock.now()
-    return Steps(instants[lived], value[lived])
+    in_run = times < world.clock.now()
+    return CountSeries(times[in_run], value[in_run])

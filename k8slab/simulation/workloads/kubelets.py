@@ -19,10 +19,10 @@ from k8slab.state.tables import Column
 
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 # A predicted container fault: its time, the pod row and the container's start time.
-Strike = tuple[int, int, int]
+PredictedFault = tuple[int, int, int]
 
 
-class Starts(NamedTuple):
+class ContainerStarts(NamedTuple):
     """A batch of container starts, with unique pod rows.
 
     pod_rows, start_ns : int64[n]
@@ -34,8 +34,8 @@ class Starts(NamedTuple):
     pod_rows: Ints
     start_ns: Ints
     end_ns: Ints
-    again: Ints
-    before: Ints
+    restarted: Ints
+    prior_starts: Ints
 
 
 class Kubelets:
@@ -54,13 +54,13 @@ class Kubelets:
         self._is_down = Column(np.bool_)
         self._any_down = False
         # The number of times that nodes went down or recovered.
-        self.turns = 0
-        self._watchers: list[Callable[[Starts], None]] = []
-        self._foresees: list[Callable[[Starts], list[Strike]] | None] = []
-        self._begun = Column(np.int64)
+        self.outage_transitions = 0
+        self._watchers: list[Callable[[ContainerStarts], None]] = []
+        self._predictors: list[Callable[[ContainerStarts], list[PredictedFault]] | None] = []
+        self._start_count = Column(np.int64)
         # Pods whose next start may matter to a watcher. One batch prediction rules out the first start of most pods.
         self._at_risk = Column(np.bool_, fill=True)
-        self._is_foreseen = False
+        self._is_predicted = False
         self._seen = state.version
         self._grow()  # for the pods that the cluster starts with
 
@@ -74,8 +74,8 @@ class Kubelets:
 
     def on_start(
         self,
-        watcher: Callable[[Starts], None],
-        foresee: Callable[[Starts], list[Strike]] | None = None,
+        watcher: Callable[[ContainerStarts], None],
+        predict: Callable[[ContainerStarts], list[PredictedFault]] | None = None,
     ) -> None:
         """Register `watcher` to be called when containers start.
 
@@ -86,13 +86,13 @@ class Kubelets:
         A watcher without `predict` disables fast-forwarding.
         """
         self._watchers.append(watcher)
-        self._foresees.append(foresee)
-        self._at_risk.view[:], self._is_foreseen = True, False
+        self._predictors.append(predict)
+        self._at_risk.view[:], self._is_predicted = True, False
 
     def halt(self, node_rows: Ints, now_ns: int) -> None:
         """Mark nodes as down. Their pods stop running without finishing."""
         self._catch_up()
-        self._mark(node_rows, True)
+        self._set_down(node_rows, True)
         pods = self._state.pods_on(node_rows)
         self._timers.cancel(pods)
         ready_ns = self._state.pod_ready_ns[pods]
@@ -100,7 +100,7 @@ class Kubelets:
 
     def resume(self, node_rows: Ints, now_ns: int) -> None:
         """Mark nodes as up, and restart the containers of the pods that are still bound to them."""
-        self._mark(node_rows, False)
+        self._set_down(node_rows, False)
         pods = self._state.pods_on(node_rows)
         if len(pods):
             self._state.restart(pods, now_ns)
@@ -114,19 +114,19 @@ class Kubelets:
         """Return bool[n]: the nodes that are down. A negative row gives False."""
         if not self._any_down:
             return np.zeros(np.shape(node_rows), dtype=np.bool_)
-        self._know_nodes()
+        self._grow_nodes()
         return np.asarray(self._is_down.view.take(node_rows) & (node_rows >= 0))
 
-    def _know_nodes(self) -> None:
+    def _grow_nodes(self) -> None:
         missing = self._state.node_count - len(self._is_down.view)
         if missing:
             self._is_down.extend(missing)
 
-    def _mark(self, node_rows: Ints, down: bool) -> None:
-        self._know_nodes()
+    def _set_down(self, node_rows: Ints, down: bool) -> None:
+        self._grow_nodes()
         self._is_down.view[node_rows] = down
         self._any_down = bool(self._is_down.view.any())
-        self.turns += 1
+        self.outage_transitions += 1
 
     @property
     def watched(self) -> bool:
@@ -134,9 +134,9 @@ class Kubelets:
         return bool(self._watchers)
 
     @property
-    def foreseeable(self) -> bool:
+    def predictable(self) -> bool:
         """Whether every watcher can predict its faults."""
-        return None not in self._foresees
+        return None not in self._predictors
 
     # -- fast-forward support -------------------------------------------------------------
 
@@ -155,35 +155,35 @@ class Kubelets:
         (owned,) = (self._state.pod_owner[pods] >= 0).nonzero()
         if len(owned):
             before_ns = int(at_ns[owned[0]])
-            known = at_ns.searchsorted(before_ns)
-            self.put_back(at_ns[known:], pods[known:])
-            at_ns, pods = at_ns[:known], pods[:known]
+            count = at_ns.searchsorted(before_ns)
+            self.put_back(at_ns[count:], pods[count:])
+            at_ns, pods = at_ns[:count], pods[:count]
         return (at_ns, pods), before_ns
 
-    def foreseen(self, pod_rows: Ints, start_ns: Ints | int) -> int:
+    def first_fault_ns(self, pod_rows: Ints, start_ns: Ints | int) -> int:
         """Return the time of the first fault if the pods start at `start_ns`, or NEVER if all finish normally."""
         if not len(pod_rows):
             return NEVER
         self._grow()
-        if not self._is_foreseen:
-            self._foresee_all()
+        if not self._is_predicted:
+            self._predict_all()
         if not np.count_nonzero(self._at_risk.view[pod_rows]):
             return NEVER
-        return min(self._strikes(pod_rows, start_ns), default=(NEVER,))[0]
+        return min(self._predict_faults(pod_rows, start_ns), default=(NEVER,))[0]
 
-    def _foresee_all(self) -> None:
-        rows = np.flatnonzero((self._state.pod_owner < 0) & (self._begun.view == 0))
-        self._at_risk.view[rows], self._is_foreseen = False, True
-        self._at_risk.view[[row for _, row, _ in self._strikes(rows, 0)]] = True
+    def _predict_all(self) -> None:
+        rows = np.flatnonzero((self._state.pod_owner < 0) & (self._start_count.view == 0))
+        self._at_risk.view[rows], self._is_predicted = False, True
+        self._at_risk.view[[row for _, row, _ in self._predict_faults(rows, 0)]] = True
 
-    def _strikes(self, pod_rows: Ints, start_ns: Ints | int) -> list[Strike]:
+    def _predict_faults(self, pod_rows: Ints, start_ns: Ints | int) -> list[PredictedFault]:
         starts = self._starts(pod_rows, np.full(len(pod_rows), start_ns))
-        return [strike for foresee in self._foresees if foresee is not None for strike in foresee(starts)]
+        return [fault for predict in self._predictors if predict is not None for fault in predict(starts)]
 
     def started(self, pod_rows: Ints, start_ns: Ints) -> None:
         """Record container starts, and set completion timers for the pods that are still running."""
         end_ns = np.empty_like(start_ns)
-        kernels.timers.ends_of(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
+        kernels.timers.completion_times(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
         self._timers.put(end_ns, pod_rows)
         if not self._watchers:
             return
@@ -191,20 +191,20 @@ class Kubelets:
             starts = self._starts(pod_rows, start_ns)
             for watcher in self._watchers:
                 watcher(starts)
-        self._begun.view[pod_rows] += 1
+        self._start_count.view[pod_rows] += 1
         self._at_risk.view[pod_rows] = True
 
-    def _starts(self, pod_rows: Ints, start_ns: Ints) -> Starts:
+    def _starts(self, pod_rows: Ints, start_ns: Ints) -> ContainerStarts:
         end_ns = start_ns + np.minimum(self._lifetime.view[pod_rows], NEVER - start_ns)
-        before = self._begun.view[pod_rows]
-        again = before.nonzero()[0]
-        return Starts(pod_rows, start_ns, end_ns, again, before[again])
+        prior_starts = self._start_count.view[pod_rows]
+        restarted = prior_starts.nonzero()[0]
+        return ContainerStarts(pod_rows, start_ns, end_ns, restarted, prior_starts[restarted])
 
     def put_back(self, at_ns: Ints, pod_rows: Ints) -> None:
-        """Restore completion timers that `take_before` removed."""
+        """Restore completion timers that `pop_before` removed."""
         self._timers.put(at_ns, pod_rows)
 
-    def passed_over(self) -> None:
+    def skip_journal(self) -> None:
         """Mark the journal as read, because the caller has handled the unread entries."""
         self._seen = self._state.version
 
@@ -224,8 +224,8 @@ class Kubelets:
         self._catch_up()
         due_ns = self._timers.next_ns
         if due_ns is not None and due_ns <= now_ns:
-            _, over = self._timers.take_before(now_ns + 1)
-            self._state.finish(np.sort(over), _SUCCEEDED)
+            _, finished = self._timers.take_before(now_ns + 1)
+            self._state.finish(np.sort(finished), _SUCCEEDED)
             self._seen = self._state.version
 
     def _catch_up(self) -> None:
@@ -259,5 +259,5 @@ class Kubelets:
         if missing > 0:
             self._timers.extend(missing)
             self._lifetime.extend(missing)
-            self._begun.extend(missing)
+            self._start_count.extend(missing)
             self._at_risk.extend(missing)

@@ -16,7 +16,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
-from k8slab.simulation.distributions import Distribution, Span, as_distribution
+from k8slab.simulation.distributions import Distribution, Duration, as_distribution
 from k8slab.simulation.workloads.arrivals import ArrivalProcess
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import Quantity, amount, duration_ns
@@ -51,14 +51,14 @@ class PodStream:
     name: str
     pods: Workload
     arrivals: ArrivalProcess
-    lifetimes: Distribution | Span
-    startup: Span = 0
+    lifetimes: Distribution | Duration
+    startup: Duration = 0
     usage: Usage = field(default_factory=Usage)
 
     def __post_init__(self) -> None:
         if not hasattr(self.arrivals, "times"):
-            wanted = "Poisson('5s'), Diurnal, Bursts or Replay"
-            raise InputError(f"stream {self.name!r}: arrivals={self.arrivals!r}; expected {wanted}")
+            expected = "Poisson('5s'), Diurnal, Bursts or Replay"
+            raise InputError(f"stream {self.name!r}: arrivals={self.arrivals!r}; expected {expected}")
         as_distribution(self.lifetimes)
         duration_ns(self.startup, f"stream {self.name!r}: startup")
         if not len(self.pods):
@@ -75,7 +75,7 @@ class _Template:
     labels: Mapping[str, str] = field(default_factory=dict)
     tolerations: tuple[str, ...] = ()
     priority: int = 0
-    startup: Span = 0
+    startup: Duration = 0
     usage: Usage = field(default_factory=Usage)
     spec: Mapping[str, Any] = field(default_factory=dict)
 
@@ -117,13 +117,13 @@ class _Template:
         return f"{type(self).__name__} {self.name!r}"
 
     def _check_tolerations(self) -> None:
-        listed = not isinstance(self.tolerations, str) and isinstance(self.tolerations, Sequence)
-        for text in self.tolerations if listed else (self.tolerations,):
+        is_sequence = not isinstance(self.tolerations, str) and isinstance(self.tolerations, Sequence)
+        for text in self.tolerations if is_sequence else (self.tolerations,):
             try:
-                fine = listed and isinstance(text, str) and len(parse_tolerations(text)) == 1
+                valid = is_sequence and isinstance(text, str) and len(parse_tolerations(text)) == 1
             except ValueError:
-                fine = False
-            if not fine:
+                valid = False
+            if not valid:
                 raise InputError(
                     f'{self}: tolerations, {text!r}; expected strings such as "key=value:Effect", "key" or "*"'
                 )
@@ -283,8 +283,8 @@ class Job(_Template):
 
     completions: int = 1
     parallelism: int = 1
-    at: Span = 0
-    durations: Distribution | Span = "10m"
+    at: Duration = 0
+    durations: Distribution | Duration = "10m"
     backoff_limit: int = 6
 
     def __post_init__(self) -> None:

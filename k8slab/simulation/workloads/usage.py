@@ -15,8 +15,8 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.kernels.pod_autoscaling.horizontal_columns import Sources
-from k8slab.simulation.distributions import Span
+from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
+from k8slab.simulation.distributions import Duration
 from k8slab.state.tables import Rows2D
 from k8slab.units import Quantity, cpu_milli, duration_ns
 
@@ -92,8 +92,8 @@ class Load:
 
     cpu: Quantity
     swing: float = 0.0
-    peak: Span = "14h"
-    period: Span = "24h"
+    peak: Duration = "14h"
+    period: Duration = "24h"
 
     def __post_init__(self) -> None:
         if cpu_milli(self.cpu, "load, cpu") < 0:
@@ -116,8 +116,8 @@ class Load:
         ndarray of int64, shape (n,)
             The demand in mCPU.
         """
-        turn = 2 * np.pi * ((at_ns - duration_ns(self.peak)) % duration_ns(self.period)) / duration_ns(self.period)
-        return np.rint(cpu_milli(self.cpu) * (1 + self.swing * np.cos(turn))).astype(np.int64)
+        angle = 2 * np.pi * ((at_ns - duration_ns(self.peak)) % duration_ns(self.period)) / duration_ns(self.period)
+        return np.rint(cpu_milli(self.cpu) * (1 + self.swing * np.cos(angle))).astype(np.int64)
 
 
 class PodUsage:
@@ -132,7 +132,7 @@ class PodUsage:
         self._state = state
         self._scale = scale
         self._share = Rows2D(len(state.schema))
-        self._described = Rows2D(len(state.schema))
+        self._declared = Rows2D(len(state.schema))
         self._cpu = state.schema.index(CPU)
         self.loads_by_owner: dict[int, Load] = {}
         self._curve = np.zeros((4, 0))
@@ -146,12 +146,12 @@ class PodUsage:
         for r, resource in enumerate(self._state.schema.names):
             self._share.view[pod_rows, r] = usage.draw(resource, len(pod_rows), rng)
 
-    def describe(self, owner: int, request: Ints) -> None:
+    def set_declared_request(self, owner: int, request: Ints) -> None:
         """Set the requests, int64[R], of a workload's pod template."""
-        missing = owner + 1 - len(self._described.view)
+        missing = owner + 1 - len(self._declared.view)
         if missing > 0:
-            self._described.extend(np.zeros((missing, len(request)), dtype=np.int64))
-        self._described.view[owner] = request
+            self._declared.extend(np.zeros((missing, len(request)), dtype=np.int64))
+        self._declared.view[owner] = request
 
     def set_load(self, owner: int, load: Load) -> None:
         """Set the load that a Deployment's pods share."""
@@ -168,60 +168,60 @@ class PodUsage:
         share = np.full(state.pod_count, float(_PPM))
         known = self._share.view[:, resource]
         share[: len(known)] = known
-        used = self._asked(np.arange(state.pod_count), resource) * (share / _PPM)
+        used = self._declared_requests(np.arange(state.pod_count), resource) * (share / _PPM)
         if resource == self._cpu and self.loads_by_owner:
             used[np.isin(state.pod_owner, list(self.loads_by_owner))] = 0.0
         return np.asarray(used)
 
     def full(self, pod_rows: Ints, resource: int) -> Ints:
         """Return int64[n]: the pods' usage of a resource while their containers run, ignoring shared loads."""
-        from k8slab.kernels.pod_autoscaling.pod_usage import full_use
+        from k8slab.kernels.pod_autoscaling.pod_usage import full_usage
 
         state, used = self._state, np.empty(len(pod_rows), dtype=np.int64)
-        full_use(pod_rows, resource, state.pod_request, self._described.view, self._share.view, state.pod_owner, used)
+        full_usage(pod_rows, resource, state.pod_request, self._declared.view, self._share.view, state.pod_owner, used)
         return used
 
-    def _asked(self, pod_rows: Ints, resource: int) -> Ints:
+    def _declared_requests(self, pod_rows: Ints, resource: int) -> Ints:
         """Return int64[n]: the requests in the pods' templates, or their own requests if they have no workload."""
-        asked, owner = self._state.pod_request[pod_rows, resource], self._state.pod_owner[pod_rows]
-        owned = (owner >= 0) & (owner < len(self._described.view))
-        asked[owned] = self._described.view[owner[owned], resource]
-        return np.asarray(asked)
+        requests, owner = self._state.pod_request[pod_rows, resource], self._state.pod_owner[pod_rows]
+        owned = (owner >= 0) & (owner < len(self._declared.view))
+        requests[owned] = self._declared.view[owner[owned], resource]
+        return np.asarray(requests)
 
     def usage(self, pod_rows: Ints, now_ns: int) -> Ints:
         """Return int64[n, R]: the pods' current usage, or 0 if their containers are not running."""
-        return self.of(pod_rows, range(len(self._state.schema)), now_ns).T
+        return self.by_resource(pod_rows, range(len(self._state.schema)), now_ns).T
 
-    def of(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
+    def by_resource(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
         """Return int64[C, n]: the pods' current usage of the given resources."""
-        from k8slab.kernels.pod_autoscaling.pod_usage import use_of_pods
+        from k8slab.kernels.pod_autoscaling.pod_usage import pod_usage
 
         state = self._state
         used, owner = np.empty((len(resources), len(pod_rows)), dtype=np.int64), state.pod_owner[pod_rows]
-        for place, r in enumerate(resources):
-            each = self._each(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
-            use_of_pods(
-                pod_rows, r, state.pod_request, self._described.view, self._share.view, owner, each, state.pod_runs_ns,
-                state.pod_ready_ns, now_ns, used[place],
+        for index, r in enumerate(resources):
+            pod_load = self._load_per_pod(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
+            pod_usage(
+                pod_rows, r, state.pod_request, self._declared.view, self._share.view, owner, pod_load, state.pod_runs_ns,
+                state.pod_ready_ns, now_ns, used[index],
             )  # fmt: skip
         return used
 
-    def sources(self, owners: Ints, resources: Sequence[int], down: npt.NDArray[np.bool_], interval_ns: int) -> Sources:
+    def sources(self, owners: Ints, resources: Sequence[int], down: npt.NDArray[np.bool_], interval_ns: int) -> UsageSources:
         """Return the inputs from which kernels compute usage. `owners` holds the workload of each autoscaler."""
         state = self._state
         cpu = list(resources).index(self._cpu) if self._cpu in resources else -1
-        return Sources(
+        return UsageSources(
             owners, np.array(resources, dtype=np.int64), cpu, self._curve, self._load_of,
-            np.empty(len(self._load_of), dtype=np.int64), self._described.view, self._share.view, state.pod_node,
+            np.empty(len(self._load_of), dtype=np.int64), self._declared.view, self._share.view, state.pod_node,
             state.pod_runs_ns, down, interval_ns,
         )  # fmt: skip
 
-    def _each(self, now_ns: int) -> Ints:
+    def _load_per_pod(self, now_ns: int) -> Ints:
         """Return int64[owners]: the load per ready pod in mCPU, or -1 for a workload without a load."""
         from k8slab.kernels.pod_autoscaling.pod_usage import share_loads
 
-        each = np.empty(len(self._load_of), dtype=np.int64)
-        if len(each):
+        pod_load = np.empty(len(self._load_of), dtype=np.int64)
+        if len(pod_load):
             rows, owners = self._scale.members()
-            share_loads(self._curve, self._load_of, rows, owners, self._state.pod_ready_ns, now_ns, each)
-        return each
+            share_loads(self._curve, self._load_of, rows, owners, self._state.pod_ready_ns, now_ns, pod_load)
+        return pod_load

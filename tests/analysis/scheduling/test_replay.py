@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab import Cluster, Workload
-from k8slab.analysis.scheduling.replay import Retrace
+from k8slab.analysis.scheduling.replay import PlacementReplay
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.policies import gpu_policy_names, policy
 from tests.support.departures import departures
@@ -47,7 +47,7 @@ def test_every_decision_is_found_again(placement: Placement) -> None:
 @settings(max_examples=examples(20))
 @given(churns())
 def test_all_at_once_is_the_same_as_one_by_one(placement: Placement) -> None:
-    retrace = Retrace(placement, placement._empty(placement.policy))
+    retrace = PlacementReplay(placement, placement._initial_snapshot(placement.policy))
     for number in range(len(placement) + 1):
         there, at_once = retrace.before(number), placement.snapshot(number)
         assert kept(there) == kept(at_once)

@@ -13,19 +13,19 @@ from k8slab.kernels.node_autoscaling.cluster_snapshot import (
     ABSENT,
     CORDONED,
     MOVES,
-    OPEN,
+    SCHEDULABLE,
     STAYS,
     UNREADY,
-    Holders,
-    Snapshot,
-    count_held,
-    empty_in_turn,
-    fill,
-    line_up,
-    look_again,
-    move,
+    PodsByNodeIndex,
+    SnapshotArrays,
+    apply_pod_events,
+    count_pods_to_evict,
+    list_pods_to_evict,
     pods_on,
-    recount,
+    refresh_nodes,
+    simulate_drains,
+    simulate_first_fit,
+    update_conditions,
 )
 from tests.support.refit_cases import fits, shelves
 
@@ -46,7 +46,7 @@ def snapshot_of(request, allowed, free, is_open):
     # Verdicts have room for nodes that will come.
     wide = np.zeros((kinds, nodes + 2), dtype=np.bool_)
     wide[:, :nodes] = np.array(allowed, dtype=np.bool_).reshape(kinds, nodes)
-    return Snapshot(
+    return SnapshotArrays(
         np.array(free, dtype=np.int64).reshape(nodes, 3), np.array(is_open, dtype=np.bool_), wide,
         np.array(request, dtype=np.int64).reshape(-1, 3), np.zeros(kinds, dtype=np.int64), np.full(nodes, -1),
         np.zeros(nodes, dtype=np.bool_),
@@ -114,7 +114,7 @@ def test_who_has_room_equals_naive_and_leaves_no_trace(case, coming, data):
     kept, left_free = data.draw(kept_for_others(request, free))
     # Twice, as the second time it is known where there is no room.
     for _ in range(2):
-        fill(kinds, kept, groups, np.array(on_template, dtype=np.bool_), np.array(rooms), snapshot, found)
+        simulate_first_fit(kinds, kept, groups, np.array(on_template, dtype=np.bool_), np.array(rooms), snapshot, found)
         assert found.tolist() == naive_fill(classes, request, allowed, left_free, is_open, coming, on_template, rooms)
         assert snapshot.free.tolist() == free
 
@@ -139,7 +139,7 @@ def test_emptying_nodes_in_turn_equals_naive_and_leaves_no_trace(case, random, d
     kept, left_free = data.draw(kept_for_others(request, free))
     for _ in range(2):
         goes = np.empty(len(nodes), dtype=np.bool_)
-        empty_in_turn(
+        simulate_drains(
             np.array(nodes, dtype=np.int64), begins, *codes, np.flatnonzero(shut), kept, guards, np.array(left[:2]),
             snapshot, goes,
         )  # fmt: skip
@@ -148,7 +148,7 @@ def test_emptying_nodes_in_turn_equals_naive_and_leaves_no_trace(case, random, d
         )
         assert snapshot.free.tolist() == free
         assert snapshot.is_open.tolist() == is_open
-        assert (snapshot.turn < 0).all()
+        assert (snapshot.position < 0).all()
         assert not snapshot.charged.any()
 
 
@@ -160,14 +160,14 @@ def test_where_a_class_has_no_room_is_kept_in_step(case, data):
     templates, rooms = np.zeros((len(request), 1), dtype=np.bool_), np.zeros((1, 3), dtype=np.int64)
     free, is_open = [list(has) for has in free], list(is_open)
     for _ in range(3):
-        fill(kinds, nobody.reshape(2, 0), nobody, templates, rooms, snapshot, found)
+        simulate_first_fit(kinds, nobody.reshape(2, 0), nobody, templates, rooms, snapshot, found)
         assert found.tolist() == naive_fill(classes, request, allowed, free, is_open, [], templates.tolist(), rooms)
         changed = data.draw(st.lists(st.integers(0, len(free) - 1), max_size=3)) if free else []
         for node in changed:
             free[node] = data.draw(st.lists(st.integers(-2, 9), min_size=3, max_size=3))
             is_open[node] = data.draw(st.booleans())
             snapshot.free[node] = free[node]
-        look_again(np.array(changed, dtype=np.int64), np.where(is_open, OPEN, CORDONED).astype(np.int8), snapshot)
+        refresh_nodes(np.array(changed, dtype=np.int64), np.where(is_open, SCHEDULABLE, CORDONED).astype(np.int8), snapshot)
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
@@ -186,11 +186,11 @@ def test_pods_of_a_node_stand_in_the_order_they_were_bound(told: list[tuple[int,
             record.append((verb, pod, node))
     nodes, pods = np.full((2, 3), -1), np.full((3, 5), -1)
     request, free = np.arange(10).reshape(5, 2), np.full((3, 2), 50)
-    holders = Holders(*nodes, *pods)
+    holders = PodsByNodeIndex(*nodes, *pods)
     verbs, who, where = np.array(record, dtype=np.int64).reshape(-1, 3).T.copy()
     for part in (slice(0, 7), slice(7, None)):
         done = verbs[part].astype(np.int8), who[part], where[part]
-        move(*done, BOUND, np.array([False, True, False]), request, holders, free)
+        apply_pod_events(*done, BOUND, np.array([False, True, False]), request, holders, free)
     begins = np.empty(4, dtype=np.int64)
     found = pods_on(np.array([2, 0, 1]), holders, begins)
     assert [found[a:b].tolist() for a, b in pairwise(begins.tolist())] == [on[2], on[0], on[1]]
@@ -199,13 +199,13 @@ def test_pods_of_a_node_stand_in_the_order_they_were_bound(told: list[tuple[int,
 
 @given(st.lists(st.lists(st.tuples(st.integers(0, 3), st.booleans(), st.integers(0, 2)), max_size=5), max_size=4))
 def test_nodes_counted_as_they_change_equal_those_counted_anew(rounds):
-    group, by_state = np.array([0, 1, 1, -1], dtype=np.int32), np.array([OPEN, UNREADY, CORDONED], dtype=np.int8)
+    group, by_state = np.array([0, 1, 1, -1], dtype=np.int32), np.array([SCHEDULABLE, UNREADY, CORDONED], dtype=np.int8)
     alive, state, condition = np.zeros(4, dtype=np.bool_), np.zeros(4, dtype=np.int8), np.zeros(4, dtype=np.int8)
     counts = np.zeros((2, 3), dtype=np.int64)
     for changes in rounds:
         for node, there, code in changes:
             alive[node], state[node] = there, code
-        recount(np.array([one[0] for one in changes], dtype=np.int64), alive, state, by_state, group, condition, counts)
+        update_conditions(np.array([one[0] for one in changes], dtype=np.int64), alive, state, by_state, group, condition, counts)
         assert condition.tolist() == np.where(alive, by_state[state], ABSENT).tolist()
         assert counts.tolist() == [[sum(on & (group == g)) for g in (0, 1, -1)] for on in (alive, alive & (state == 1))]
 
@@ -218,18 +218,18 @@ POD = st.tuples(st.integers(0, 3), st.booleans(), st.sampled_from([MOVES, STAYS,
 def test_who_would_have_to_go_equals_naive(pods, nodes):
     home, there, kind, leaving = np.array(pods, dtype=np.int64).reshape(-1, 4).T
     bound, coming, rows = np.flatnonzero(there), np.flatnonzero(there == 0), np.array(nodes, dtype=np.int64)
-    holders = Holders(*np.full((2, 4), -1), *np.full((3, len(pods)), -1))
+    holders = PodsByNodeIndex(*np.full((2, 4), -1), *np.full((3, len(pods)), -1))
     amounts = np.zeros((len(pods), 1), dtype=np.int64), holders, np.zeros((4, 1), dtype=np.int64)
-    move(np.zeros(len(bound), dtype=np.int8), bound, home[bound], BOUND, np.array([False]), *amounts)
+    apply_pod_events(np.zeros(len(bound), dtype=np.int8), bound, home[bound], BOUND, np.array([False]), *amounts)
     known = holders, kind.astype(np.int8), leaving.astype(np.int8)
     staying = {n: [p for p in bound if home[p] == n and kind[p] != STAYS and not leaving[p]] for n in nodes}
     counts = np.empty((2, len(nodes)), dtype=np.int64)
-    count_held(rows, *known, counts)
+    count_pods_to_evict(rows, *known, counts)
     assert counts.T.tolist() == [[len(staying[n]), sum(leaving[p] for p in bound if home[p] == n)] for n in nodes]
 
     mine = {n: staying[n] + [p for p in coming if home[p] == n and kind[p] != STAYS] for n in nodes}
     turn, ordered, begins = np.full(4, -1), np.empty_like(rows), np.empty(len(nodes) + 1, dtype=np.int64)
-    found = line_up(rows, *known, coming, home[coming], turn, ordered, begins)
+    found = list_pods_to_evict(rows, *known, coming, home[coming], turn, ordered, begins)
     assert ordered.tolist() == sorted(nodes, key=lambda n: bool(mine[n]))
     assert [found[a:b].tolist() for a, b in pairwise(begins)] == [mine[n] for n in ordered]
     assert (turn == -1).all()

@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.application.node_autoscaling.feasibility import Fits
-from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
-from k8slab.application.node_autoscaling.karpenter.pools import Offerings, Pool
-from k8slab.application.node_autoscaling.karpenter.simulation import COMING, TrialScheduler
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
+from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings, PoolConfig
+from k8slab.application.node_autoscaling.karpenter.simulation import ON_UPCOMING, SchedulingSimulator
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.policies import policy
@@ -110,13 +110,13 @@ def parts_of(problem, coming=(), *, wishes=True):
     state.bind(there, [problem.home[pod] for pod in there], force=True)
     shop, tries = Shop(problem, state, list(coming)), filters_only(policy("kube-default"), scoring=False)
     templates = [group.template for group in shop.groups]
-    relaxing = Relaxing.of([one.taints for one in templates], wishes=wishes)
-    fits = Fits(tries, state, templates, shop.group_of, relaxing=relaxing)
-    offerings = Offerings.of(shop, problem.pool)
+    relaxing = RelaxationPolicy.from_taints([one.taints for one in templates], preferences=wishes)
+    fits = FeasibilityCache(tries, state, templates, shop.group_of, relaxation=relaxing)
+    offerings = Offerings.from_provider(shop, problem.pool)
     limits = np.array([[left, 0, MANY * MANY] for (left,) in problem.remaining])
     np.add.at(limits[:, 0], offerings.pool, shop.upcoming() * offerings.capacity[:, 0])
-    return state, fits, TrialScheduler(
-        state, shop, Fleet(state, shop, fits), fits, [Pool(str(k), row, ()) for k, row in enumerate(limits)], offerings,
+    return state, fits, SchedulingSimulator(
+        state, shop, SortedNodeIndex(state, shop, fits), fits, [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)], offerings,
         lambda: np.zeros(state.node_count, dtype=np.bool_), tries,
     )  # fmt: skip
 
@@ -173,14 +173,14 @@ def answer(trial):
         return None
     where = dict(zip(trial.pods.tolist(), trial.node.tolist(), strict=True))
     claims = [(np.flatnonzero(one.options).tolist(), sorted(one.pods.tolist())) for one in trial.claims]
-    return {pod: node for pod, node in where.items() if node >= 0 or node == COMING}, claims
+    return {pod: node for pod, node in where.items() if node >= 0 or node == ON_UPCOMING}, claims
 
 
 def expected(problem, queue, **how):
     found = scheduled(problem, sorted(queue, key=lambda pod: (-problem.request[pod][0], pod)), **how)
     if isinstance(found, str):
         return None
-    where = {pod: node if node < problem.ready else COMING for pod, node in found[0].items()}
+    where = {pod: node if node < problem.ready else ON_UPCOMING for pod, node in found[0].items()}
     return where, [(claim.options, sorted(claim.pods)) for claim in found[1]]
 
 
@@ -194,13 +194,13 @@ def test_pods_that_prefer_something_equal_naive(case, heeded):
     waiting = np.flatnonzero(np.array(problem.home) < 0)
     if len(waiting):
         duty = np.array(problem.duty, dtype=np.int8)[waiting]
-        found = trials.place(trials.scene(waiting, duty, usable))
+        found = trials.place(trials.build_input(waiting, duty, usable))
         assert answer(found) == expected(problem, waiting.tolist())
     pods = np.arange(len(problem.home))
-    scene = trials.scene(pods, np.array(problem.duty, dtype=np.int8), usable)
+    scene = trials.build_input(pods, np.array(problem.duty, dtype=np.int8), usable)
     for node in range(problem.ready):
         queue = [pod for pod in pods.tolist() if problem.home[pod] in (-1, node)]
-        found = trials.without(scene, np.array([node]), np.array(queue, dtype=np.int64))
+        found = trials.simulate_removal(scene, np.array([node]), np.array(queue, dtype=np.int64))
         assert answer(found) == expected(problem, queue, closed=(node,), strict=True, most=1, among=pods.tolist())
 
 
@@ -216,7 +216,7 @@ def placed(*pods, options, free=3, slow=((), ()), wishes=True):
     problem = cluster([*there, *pods], options, [(0, 1 + free, True), (1, 4, True)], slow=slow)
     waiting = np.arange(len(there), len(there) + len(pods))
     trials, duty = trials_of(problem, wishes=wishes), np.full(len(pods), PENDING, dtype=np.int8)
-    found = trials.place(trials.scene(waiting, duty, np.ones(len(options), dtype=np.bool_)))
+    found = trials.place(trials.build_input(waiting, duty, np.ones(len(options), dtype=np.bool_)))
     where = {pod: node for pod, node in zip(found.pods.tolist(), found.node.tolist(), strict=True) if node >= 0}
     for claim in found.claims:
         where |= {pod: {options[g][0] for g in np.flatnonzero(claim.options)} for pod in claim.pods.tolist()}
@@ -269,7 +269,7 @@ def test_a_required_node_term_is_given_up_before_any_preference():
 def test_the_last_constraint_takes_the_place_of_the_one_that_is_given_up():
     zone, rack, row = (SpreadConstraint(key, 1, hard=False, selector=()) for key in ("zone", "rack", "row"))
     hard = replace(zone, hard=True)
-    steps = relaxations(PodSpec(spread=(hard, zone, rack, row)), Relaxing(wishes=True, taints=False))
+    steps = relaxations(PodSpec(spread=(hard, zone, rack, row)), RelaxationPolicy(preferences=True, taints=False))
     left = [[one.topology_key for one in step.specs[0].spread[1:] if one.hard] for step in steps]
     assert left == [["zone", "rack", "row"], ["rack", "row"], ["rack"], []]
 
@@ -299,12 +299,12 @@ def test_a_node_that_gets_a_disliked_taint_is_avoided_from_then_on():
     state, fits, trials = parts_of(problem)
 
     def found():
-        scene = trials.scene(np.array([0]), np.full(1, PENDING, dtype=np.int8), np.ones(2, dtype=np.bool_))
+        scene = trials.build_input(np.array([0]), np.full(1, PENDING, dtype=np.int8), np.ones(2, dtype=np.bool_))
         return answer(trials.place(scene))
 
     assert found() == ({0: 0}, [])
     state.update_node(0, taints=(Taint("old", effect="PreferNoSchedule"),))
-    fits.heed(state.record(state.version - 1))
+    fits.apply_events(state.record(state.version - 1))
     assert found() == ({}, [([0], [0])])
 
 
@@ -320,9 +320,9 @@ def test_host_ports_are_kept_apart_where_one_node_is_taken_away(monkeypatch):
     def without_the_first(**told):
         monkeypatch.setitem(globals(), "spec_of", lambda *given: replace(said(*given), **told))
         trials = trials_of(problem)
-        scene = trials.scene(np.arange(2), np.full(2, MOVING, dtype=np.int8), np.ones(1, dtype=np.bool_))
+        scene = trials.build_input(np.arange(2), np.full(2, MOVING, dtype=np.int8), np.ones(1, dtype=np.bool_))
         # Twice, as nothing of a trial may be left behind.
-        found = [answer(trials.without(scene, np.array([0]), np.array([0]))) for _ in range(2)]
+        found = [answer(trials.simulate_removal(scene, np.array([0]), np.array([0]))) for _ in range(2)]
         assert found[0] == found[1]
         return found[0]
 

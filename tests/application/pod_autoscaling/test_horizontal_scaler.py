@@ -133,7 +133,7 @@ class Bench:
         names = [one.name for one in self.scaler.autoscalers]
         conditions = [{k: (c.status, c.reason) for k, c in self.scaler.conditions(n).items()} for n in names]
         return (
-            list(self.scale.wanted), verdict.wanted.tolist(), verdict.usage.tolist(), verdict.utilization.tolist(),
+            list(self.scale.wanted), verdict.proposal.tolist(), verdict.usage.tolist(), verdict.utilization.tolist(),
             verdict.desired.tolist(), conditions, verdict.steady.tolist(),
         )  # fmt: skip
 

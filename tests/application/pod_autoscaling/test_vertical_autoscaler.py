@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.pod_autoscaling.vertical_autoscaler import by_urgency, misfits
+from k8slab.application.pod_autoscaling.vertical_autoscaler import needs_update, update_order
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import policy
-from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.placer import Placer
 from k8slab.simulation import (
     Deployment,
@@ -58,8 +58,8 @@ def alive(run):
 )
 def test_old_pods_are_changed_for_a_tenth_of_cpu_and_memory_together(target, hours, wrong):
     asked, bounds = np.array([[1000, 1000]]), (np.array([500, 500]), np.array([1500, 1500]))
-    assert misfits(asked, np.array(target), *bounds, np.array([int(hours * HOUR)])).tolist() == [wrong]
-    assert misfits(asked * 2, np.array(target), *bounds, np.array([0])).tolist() == [True]
+    assert needs_update(asked, np.array(target), *bounds, np.array([int(hours * HOUR)])).tolist() == [wrong]
+    assert needs_update(asked * 2, np.array(target), *bounds, np.array([0])).tolist() == [True]
 
 
 def test_pods_that_ask_too_much_are_made_anew_with_less():
@@ -166,7 +166,7 @@ def test_pods_whose_container_waits_to_be_restarted_count_as_running():
 
 def test_the_furthest_off_go_first_and_those_that_grow_before_all():
     asked, target = np.array([[100, 50], [110, 50], [60, 50], [50, 50], [100, 40], [60, 50]]), np.array([100, 40])
-    assert by_urgency(asked, target).tolist() == [3, 2, 5, 1, 0, 4]
+    assert update_order(asked, target).tolist() == [3, 2, 5, 1, 0, 4]
 
 
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
@@ -270,7 +270,7 @@ def test_a_pod_that_stood_for_its_class_may_be_resized():
     state = ClusterState()
     state.add_nodes(["a"], [[2000], [10], [10]])
     pods = state.add_pods(["p", "q", "r"], [[1000, 1, 1]] * 3)
-    player = Player(policy("most-allocated"), state)
+    player = IndexedPlacer(policy("most-allocated"), state)
     state.bind(pods[:1], player.place(pods[:1]))
     state.update_pod(0, request=[100, 1, 1])
     state.add_nodes(["b"], [[1500], [10], [10]])

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from k8slab.analysis.frames import check_frame
 from k8slab.application.pod_autoscaling.vertical_recommender import MEMORY_INTERVAL_NS, VerticalRecommender
-from k8slab.domain.pod_autoscaling.vertical.estimates import History, oom_memory_bytes, recommend
+from k8slab.domain.pod_autoscaling.vertical.estimates import SampleHistory, oom_memory_bytes, recommend
 from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, MEMORY_BYTES, DecayingHistogram
 from tests.support.strategies import examples
 
@@ -59,7 +59,7 @@ class Naive:
             self.add_memory(pod, w, float(oom_memory_bytes(request, int(self.peak[pod]))), at, oom=True)
 
     def recommend(self) -> list[Any]:
-        histories = [History(times[0], max(times), len(times)) if times else History(0, 0, 0) for times in self.times]
+        histories = [SampleHistory(times[0], max(times), len(times)) if times else SampleHistory(0, 0, 0) for times in self.times]
         return [recommend(*each) for each in zip(self.cpu, self.memory, histories, strict=True)]
 
 

@@ -42,7 +42,7 @@ def test_controllers_run_by_time_then_rank_then_name():
     seen: list[int] = []
     calendar = Calendar(clock, loops)
     assert calendar.next_ns() == 0
-    calendar.run_until(20, each=seen.append)
+    calendar.run_until(20, on_step=seen.append)
     assert told == [(0, "b"), (5, "pods"), (5, "a"), (5, "b"), (5, "scheduler"), (7, "scheduler")]
     assert seen == [0, 5, 7]
     assert clock.now() == 20

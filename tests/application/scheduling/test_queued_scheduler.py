@@ -901,7 +901,7 @@ def test_sharing_a_snapshot_decides_nothing(deeds):
     frames = []
     with pytest.MonkeyPatch.context() as patch:
         for shared in (1, 1024):
-            patch.setattr(queued_scheduler, "_SHARED", shared)
+            patch.setattr(queued_scheduler, "_MAX_SHARED_PODS", shared)
             it = Lab()
             it.node("n0")
             for deed, what in (*deeds, ("sleep", 20)):

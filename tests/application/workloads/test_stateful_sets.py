@@ -14,7 +14,7 @@ from k8slab.application.workloads.stateful_sets import Member, next_step
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import DisruptionBudget, Drain, Health, StatefulSet
 from k8slab.simulation.health.faults import ListedFailures
 
@@ -111,12 +111,12 @@ def test_the_same_seed_gives_the_same_and_scenarios_may_have_them():
         "fault": [{"kind": "pod-crash", "mtbf": "10m"}],
         "budget": [{"name": "b", "workload": "db", "min_available": 2}],
     }  # fmt: skip
-    one, two = (scenario_of(table).simulation.run("30m") for _ in range(2))
+    one, two = (build_scenario(table).simulation.run("30m") for _ in range(2))
     assert one.frames.pods.equals(two.frames.pods)
     assert one.metrics["restarts"][0] > 0
     table["statefulset"][0]["replica"] = 3
     with pytest.raises(InputError, match=r"\[\[statefulset\]\] 'db': unknown key 'replica'; did you mean 'replicas'"):
-        scenario_of(table)
+        build_scenario(table)
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_a_step_never_hurries(given_members, replicas, parallel):
     step = next_step(given_members, replicas, now, parallel=parallel)
     assert not set(step.make) & given_members.keys(), "a name is given twice"
     assert all(number < replicas for number in step.make)
-    fine = [n for n, m in given_members.items() if m.ready_ns <= now and not m.leaving]
+    fine = [n for n, m in given_members.items() if m.ready_ns <= now and not m.terminating]
     if parallel:
         assert set(step.make) == set(range(replicas)) - given_members.keys()
     else:
@@ -153,7 +153,7 @@ def test_a_step_never_hurries(given_members, replicas, parallel):
         assert not step.remove or set(range(replicas)) <= set(fine)
     if step == ((), (), NEVER) and not parallel:
         # Nothing to do: all is as wanted, or somebody is waited for whose time nobody knows.
-        waits = any(m.leaving or m.ready_ns == NEVER for m in given_members.values())
+        waits = any(m.terminating or m.ready_ns == NEVER for m in given_members.values())
         assert waits or set(given_members) == set(range(replicas))
 
 

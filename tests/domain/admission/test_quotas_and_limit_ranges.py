@@ -32,9 +32,9 @@ from k8slab.domain.admission.usage import (
     PersistentVolumeClaim,
     Service,
     matching_resources,
+    missing_resources,
     pod_usage,
     total_usage,
-    unstated,
     usage_of,
 )
 from k8slab.domain.instants import SECOND_NS as S
@@ -170,9 +170,9 @@ def test_services_and_claims():
 
 def test_what_a_quota_makes_containers_state():
     two = pod(container(1, name="b"), container(name="a"), init=(container(memory=1, name="i"),))
-    assert unstated(two, ["cpu", "memory", "pods", "ephemeral-storage"]) == {"cpu": ["a", "i"], "memory": ["a", "b"]}
-    assert unstated(two, ["limits.cpu"]) == {"limits.cpu": ["a", "b", "i"]}
-    assert unstated(replace(two, limits={"cpu": 1}), ["cpu", "memory"]) == {}
+    assert missing_resources(two, ["cpu", "memory", "pods", "ephemeral-storage"]) == {"cpu": ["a", "i"], "memory": ["a", "b"]}
+    assert missing_resources(two, ["limits.cpu"]) == {"limits.cpu": ["a", "b", "i"]}
+    assert missing_resources(replace(two, limits={"cpu": 1}), ["cpu", "memory"]) == {}
 
 
 def test_which_resources_of_a_quota_an_object_uses_at_all():

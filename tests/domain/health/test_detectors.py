@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.health.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual, suspected
-from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeSight
+from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeObservation
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, PluginError
 
@@ -34,7 +34,7 @@ def stepped_lease(arrivals: list[int], grace: int, period: int, until: int) -> l
             found.append((unknown[0], next(at for at in arrivals if at > unknown[1])))
             unknown = None
         ready = "True" if unknown is None else "Unknown"
-        health, change = monitor.observe(NodeSight(0, ready, 0, came[-1]), health, now)
+        health, change = monitor.observe(NodeObservation(0, ready, 0, came[-1]), health, now)
         if change is not None:
             unknown = (now, came[-1])
     if unknown is not None:

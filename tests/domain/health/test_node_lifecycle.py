@@ -13,7 +13,7 @@ from k8slab.application.runtime.calendar import Calendar
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue, TokenBucket
-from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeSight
+from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeObservation
 from k8slab.domain.health.node_lifecycle.node_taints import (
     NOT_READY,
     UNREACHABLE,
@@ -33,7 +33,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
     DisruptionStep,
     EvictionRates,
     ZoneState,
-    disrupt,
+    evaluate_zones,
     zone_key,
     zone_state,
 )
@@ -59,26 +59,26 @@ def test_a_zones_state(ready, not_ready, state):
 
 
 def test_a_zones_rate():
-    assert RATES.of_zone(NORMAL, 10) == RATES.of_zone(FULL, 10) == 0.1
-    assert (RATES.of_zone(PARTIAL, 51), RATES.of_zone(PARTIAL, 50)) == (0.01, 0.0)
-    assert RATES.of_zone(FULL, 99, all_zones_full=True) == 0.0
+    assert RATES.for_zone(NORMAL, 10) == RATES.for_zone(FULL, 10) == 0.1
+    assert (RATES.for_zone(PARTIAL, 51), RATES.for_zone(PARTIAL, 50)) == (0.01, 0.0)
+    assert RATES.for_zone(FULL, 99, all_zones_full=True) == 0.0
 
 
 def test_when_every_zone_falls_silent_it_is_us():
-    first = disrupt({"a": (5, 0), "b": (5, 0)}, {}, RATES)
+    first = evaluate_zones({"a": (5, 0), "b": (5, 0)}, {}, RATES)
     assert (first.step, first.rates) == (DisruptionStep.NONE, {"a": 0.1, "b": 0.1})
-    one = disrupt({"a": (0, 5), "b": (5, 0)}, first.states, RATES)
+    one = evaluate_zones({"a": (0, 5), "b": (5, 0)}, first.states, RATES)
     assert (one.step, one.rates, one.states["a"]) == (DisruptionStep.NONE, {"a": 0.1}, FULL)
-    dark = disrupt({"a": (0, 5), "b": (0, 5)}, one.states, RATES)
+    dark = evaluate_zones({"a": (0, 5), "b": (0, 5)}, one.states, RATES)
     assert (dark.step, dark.rates) == (DisruptionStep.ENTERED, {"a": 0.0, "b": 0.0})
-    still = disrupt({"a": (0, 5), "b": (0, 5)}, dark.states, RATES)
+    still = evaluate_zones({"a": (0, 5), "b": (0, 5)}, dark.states, RATES)
     assert (still.step, still.rates) == (DisruptionStep.NONE, {})
-    back = disrupt({"a": (0, 5), "b": (1, 4)}, still.states, RATES)
+    back = evaluate_zones({"a": (0, 5), "b": (1, 4)}, still.states, RATES)
     assert (back.step, back.rates) == (DisruptionStep.LEFT, {"a": 0.1, "b": 0.0})
 
 
 def test_a_zone_whose_nodes_are_all_excluded_is_not_looked_at():
-    found = disrupt({"a": (0, 5), "b": (0, 0)}, {}, RATES)
+    found = evaluate_zones({"a": (0, 5), "b": (0, 0)}, {}, RATES)
     assert (found.step, dict(found.states)) == (DisruptionStep.ENTERED, {"a": FULL})
 
 
@@ -110,7 +110,7 @@ MONITOR = NodeMonitor(40 * S, 60 * S)
 
 
 def seen(heartbeat=0, lease=None, ready="True"):
-    return NodeSight(-(10**6) * S, ready, heartbeat, lease)
+    return NodeObservation(-(10**6) * S, ready, heartbeat, lease)
 
 
 def test_a_node_is_unknown_strictly_after_its_grace():
@@ -143,12 +143,12 @@ def test_the_graces_are_kube_controller_managers():
 
 
 def test_a_node_that_never_spoke_has_the_startup_grace_from_its_creation():
-    silent = NodeSight(0)
+    silent = NodeObservation(0)
     health, change = MONITOR.observe(silent, None, 60 * S)
     assert change is None
     _, change = MONITOR.observe(silent, health, 60 * S + 1)
     assert (change.reason, change.pods_not_ready) == ("NodeStatusNeverUpdated", False)
-    renewed, _ = MONITOR.observe(NodeSight(0, lease_renewed_ns=3600 * S), health, 3600 * S)
+    renewed, _ = MONITOR.observe(NodeObservation(0, lease_renewed_ns=3600 * S), health, 3600 * S)
     assert renewed.probe_ns == 3600 * S
 
 
@@ -161,7 +161,7 @@ def test_a_status_that_is_gone_is_no_news():
 
 def test_a_heartbeat_without_a_condition_is_an_error():
     with pytest.raises(InputError, match="come together"):
-        NodeSight(0, "True")
+        NodeObservation(0, "True")
 
 
 # -- taints ------------------------------------------------------------------------
@@ -231,7 +231,7 @@ def test_the_least_toleration(seconds, least):
 def test_a_name_that_was_handed_out_comes_back_only_after_it_was_removed():
     queue = EvictionQueue(float("inf"))
     assert [queue.add(name, 0) for name in ("a", "b", "a")] == [True, True, False]
-    assert queue.hand_out(lambda name: True, 0) == ["a", "b"]
+    assert queue.process_due(lambda name: True, 0) == ["a", "b"]
     assert not queue.add("a", 1)
     assert queue.remove("a")
     assert not queue.remove("a")
@@ -245,19 +245,19 @@ def test_a_name_that_was_refused_waits_and_lets_the_others_by():
     queue = EvictionQueue(float("inf"))
     for name in "abc":
         queue.add(name, 0)
-    assert queue.hand_out(lambda name: name != "b", 0, retry_after_ns=5) == ["a", "b", "c"]
-    assert queue.hand_out(lambda name: True, 5) == []
-    assert queue.hand_out(lambda name: True, 6) == ["b"]
+    assert queue.process_due(lambda name: name != "b", 0, retry_after_ns=5) == ["a", "b", "c"]
+    assert queue.process_due(lambda name: True, 5) == []
+    assert queue.process_due(lambda name: True, 6) == ["b"]
 
 
 def test_the_rate_holds_and_a_burst_is_one():
     queue = EvictionQueue(0.1)
     for row in range(100):
         queue.add(f"n{row}", 0)
-    out = [queue.hand_out(lambda name: True, second * S) for second in range(0, 101, 5)]
+    out = [queue.process_due(lambda name: True, second * S) for second in range(0, 101, 5)]
     assert [len(names) for names in out] == [1, 0] * 10 + [1]
     queue.swap_rate(0.0, 101 * S)
-    assert queue.hand_out(lambda name: True, 999 * S) == []
+    assert queue.process_due(lambda name: True, 999 * S) == []
     assert queue.rate_per_s == 0.0
 
 
@@ -265,10 +265,10 @@ def test_a_swapped_rate_takes_the_empty_bucket_along():
     queue = EvictionQueue(1.0)
     queue.add("a", 0)
     queue.add("b", 0)
-    assert queue.hand_out(lambda name: True, 0) == ["a"]
+    assert queue.process_due(lambda name: True, 0) == ["a"]
     queue.swap_rate(0.5, 0)
-    assert queue.hand_out(lambda name: True, S) == []
-    assert queue.hand_out(lambda name: True, 2 * S) == ["b"]
+    assert queue.process_due(lambda name: True, S) == []
+    assert queue.process_due(lambda name: True, 2 * S) == ["b"]
     queue.swap_rate(-1.0, 2 * S)
     assert queue.rate_per_s == 0.0
 

@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.columns import NEVER
-from k8slab.domain.health.probe_times import Life, Probes, Verdicts, verdicts
-from k8slab.domain.health.probes import Probe, ProbeKind, ProbeResult, ProbeWorker, Sight, step
+from k8slab.domain.health.probe_times import ContainerHistory, ProbeOutcome, Probes, predict_probe_outcome
+from k8slab.domain.health.probes import Probe, ProbeKind, ProbeObservation, ProbeResult, ProbeWorker, step
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 
 HORIZON = 400
 
 
-def stepped(probes: Probes, life: Life) -> Verdicts:
+def stepped(probes: Probes, life: ContainerHistory) -> ProbeOutcome:
     """Second by second, all three workers as the kubelet steps them."""
     probe_of = {kind: getattr(probes, kind.value) for kind in ProbeKind}
     workers = {kind: ProbeWorker() for kind, probe in probe_of.items() if probe is not None}
@@ -31,9 +31,9 @@ def stepped(probes: Probes, life: Life) -> Verdicts:
             probe = probe_of[kind]
             if probe is None or now < life.started_ns or (now - life.worker_ns) % (probe.period_seconds * SECOND_NS):
                 continue
-            well = life.up_ns <= now and not life.ill_ns <= now < life.well_ns
+            well = life.up_ns <= now and not life.unhealthy_ns <= now < life.recovered_ns
             before = workers[kind]
-            sight = Sight(
+            sight = ProbeObservation(
                 ProbeResult.SUCCESS if well else ProbeResult.FAILURE,
                 new_container=kind not in seen,
                 container_age_seconds=(now - life.started_ns) // SECOND_NS,
@@ -48,8 +48,8 @@ def stepped(probes: Probes, life: Life) -> Verdicts:
             if kind is ProbeKind.READINESS and after.state is not (before.state or ProbeResult.FAILURE):
                 ready.append((now, after.state is ProbeResult.SUCCESS))
             if kind is not ProbeKind.READINESS and after.state is ProbeResult.FAILURE:
-                return Verdicts(tuple(c for c in ready if c[0] < now), now, kind)
-    return Verdicts(tuple(ready), NEVER, None)
+                return ProbeOutcome(tuple(c for c in ready if c[0] < now), now, kind)
+    return ProbeOutcome(tuple(ready), NEVER, None)
 
 
 def probe(kind: ProbeKind):
@@ -73,12 +73,12 @@ def lives(draw):
     well = None if ill is None else draw(st.none() | st.integers(0, 40))
     ill_ns = NEVER if ill is None else (up + ill) * SECOND_NS
     well_ns = NEVER if well is None else ill_ns + well * SECOND_NS
-    return Life(worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns)
+    return ContainerHistory(worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns)
 
 
 @given(st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)), lives())
 def test_divisions_find_what_stepping_finds(probes, life):
-    assert verdicts(probes, life) == stepped(probes, life)
+    assert predict_probe_outcome(probes, life) == stepped(probes, life)
 
 
 def test_by_hand():
@@ -88,15 +88,15 @@ def test_by_hand():
     )
     s = SECOND_NS
     # Up at 12 s: the tick at 15 s finds it. Ill at 61: readiness fails at 65 and 70, liveness at 70, 80, 90.
-    found = verdicts(probes, Life(0, 0, 12 * s, 61 * s))
-    assert found == Verdicts(((15 * s, True), (70 * s, False)), 90 * s, ProbeKind.LIVENESS)
+    found = predict_probe_outcome(probes, ContainerHistory(0, 0, 12 * s, 61 * s))
+    assert found == ProbeOutcome(((15 * s, True), (70 * s, False)), 90 * s, ProbeKind.LIVENESS)
 
 
 def test_liveness_kills_what_starts_slowly_without_a_startup_probe():
     probes = Probes(liveness=Probe(ProbeKind.LIVENESS))
-    assert verdicts(probes, Life(0, 0, 60 * SECOND_NS)).kills_ns == 20 * SECOND_NS
+    assert predict_probe_outcome(probes, ContainerHistory(0, 0, 60 * SECOND_NS)).kills_ns == 20 * SECOND_NS
     patient = Probes(Probe(ProbeKind.STARTUP, failure_threshold=30), Probe(ProbeKind.LIVENESS))
-    assert verdicts(patient, Life(0, 0, 60 * SECOND_NS)) == Verdicts(((60 * SECOND_NS, True),), NEVER, None)
+    assert predict_probe_outcome(patient, ContainerHistory(0, 0, 60 * SECOND_NS)) == ProbeOutcome(((60 * SECOND_NS, True),), NEVER, None)
 
 
 @pytest.mark.parametrize(

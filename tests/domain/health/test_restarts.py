@@ -8,8 +8,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.health.probes import Probe, ProbedContainer, ProbeKind, ProbeResult, ProbeWorker, Sight, step
-from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, ContainerState, restart_after_exit, restarts
+from k8slab.domain.health.probes import (
+    Probe,
+    ProbedContainer,
+    ProbeKind,
+    ProbeObservation,
+    ProbeResult,
+    ProbeWorker,
+    step,
+)
+from k8slab.domain.health.restart_backoff import (
+    Backoff,
+    BackoffEntry,
+    ContainerState,
+    restart_after_exit,
+    should_restart,
+)
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, UnknownName
 
@@ -24,11 +38,11 @@ OK, FAIL, UNKNOWN = ProbeResult
     ("policy", "after_0", "after_1"), [("Always", True, True), ("OnFailure", False, True), ("Never", False, False)]
 )
 def test_what_exited_goes_by_the_policy(policy, after_0, after_1):
-    assert restarts(policy, ContainerState.EXITED, 0) is after_0
-    assert restarts(policy, ContainerState.EXITED, 137) is after_1
-    assert not restarts(policy, ContainerState.RUNNING)
-    assert restarts(policy, ContainerState.NO_HISTORY)
-    assert restarts(policy, ContainerState.UNKNOWN)
+    assert should_restart(policy, ContainerState.EXITED, 0) is after_0
+    assert should_restart(policy, ContainerState.EXITED, 137) is after_1
+    assert not should_restart(policy, ContainerState.RUNNING)
+    assert should_restart(policy, ContainerState.NO_HISTORY)
+    assert should_restart(policy, ContainerState.UNKNOWN)
 
 
 def test_waits_double_to_five_minutes():
@@ -43,8 +57,8 @@ def test_ten_minutes_of_quiet_start_anew_strictly():
     backoff, entry = Backoff(), BackoffEntry(300 * S, 0)
     assert backoff.next(entry, 600 * S).wait_ns == 300 * S
     assert backoff.next(entry, 600 * S + 1).wait_ns == 10 * S
-    assert not backoff.forgets(entry, 600 * S)
-    assert backoff.forgets(entry, 600 * S + 1)
+    assert not backoff.can_discard(entry, 600 * S)
+    assert backoff.can_discard(entry, 600 * S + 1)
 
 
 def test_quiet_counts_from_the_last_update():
@@ -53,7 +67,7 @@ def test_quiet_counts_from_the_last_update():
     assert backoff.next(entry, 1600 * S + 1).wait_ns == 10 * S
     # What counts is when it failed, not when that is noticed.
     assert backoff.next(entry, 9999 * S, event_ns=1600 * S) == BackoffEntry(300 * S, 9999 * S)
-    assert not backoff.waits(entry, 1601 * S, 1601 * S)
+    assert not backoff.in_backoff(entry, 1601 * S, 1601 * S)
 
 
 def test_a_back_off_may_be_of_one_length():
@@ -62,12 +76,12 @@ def test_a_back_off_may_be_of_one_length():
 
 def test_what_waits():
     backoff, entry = Backoff(), BackoffEntry(20 * S, 100 * S)
-    assert backoff.waits(entry, 105 * S, 124 * S)
-    assert not backoff.waits(entry, 105 * S, 125 * S)
-    assert not backoff.waits(None, 105 * S, 105 * S)
-    assert backoff.waits_since_update(entry, 119 * S)
-    assert not backoff.waits_since_update(entry, 120 * S)
-    assert not backoff.waits_since_update(None, 0)
+    assert backoff.in_backoff(entry, 105 * S, 124 * S)
+    assert not backoff.in_backoff(entry, 105 * S, 125 * S)
+    assert not backoff.in_backoff(None, 105 * S, 105 * S)
+    assert backoff.in_backoff_since_update(entry, 119 * S)
+    assert not backoff.in_backoff_since_update(entry, 120 * S)
+    assert not backoff.in_backoff_since_update(None, 0)
 
 
 def test_a_container_that_always_dies_at_once():
@@ -103,7 +117,7 @@ def test_bad_back_off_or_policy():
         with pytest.raises(InputError, match="wanted 0 < initial_ns <= max_ns"):
             Backoff(initial, most)
     with pytest.raises(UnknownName, match="did you mean 'Always'"):
-        restarts("always", ContainerState.EXITED)
+        should_restart("always", ContainerState.EXITED)
 
 
 # -- probes ------------------------------------------------------------------------
@@ -113,7 +127,7 @@ def run(probe, *results, first=None, **more):
     """The worker after each result; the first step sees a new container."""
     worker, workers = first or ProbeWorker(), []
     for place, result in enumerate(results):
-        worker = step(probe, worker, Sight(result, new_container=not place and first is None, **more))
+        worker = step(probe, worker, ProbeObservation(result, new_container=not place and first is None, **more))
         workers.append(worker)
     return workers
 
@@ -133,7 +147,7 @@ def test_a_failed_liveness_probe_holds_until_there_is_another_container():
     assert states(failed) == [OK, FAIL, FAIL]
     assert [worker.on_hold for worker in failed] == [False, True, True]
     assert failed[1].run_length == 0
-    anew = step(probe, failed[-1], Sight(FAIL, new_container=True))
+    anew = step(probe, failed[-1], ProbeObservation(FAIL, new_container=True))
     assert (anew.state, anew.on_hold, anew.run_length) == (OK, False, 1)
 
 

@@ -37,26 +37,26 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import (
     similar_groups_limit,
 )
 from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
-    Candidate,
     EligibilityConfig,
     GroupState,
-    Unneeded,
-    Unremovable,
+    ScaleDownCandidate,
+    UnneededNode,
+    UnremovableReason,
     eligibility,
     removable,
     removable_at,
 )
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import (
     HOSTNAME,
+    EstimatorSnapshot,
     NodeShape,
     PodShape,
-    Snapshot,
     TopologySpread,
 )
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
+    IgnoredPods,
     InitContainer,
     NodePod,
-    Skipped,
     node_utilization,
     resource_utilization,
 )
@@ -144,11 +144,11 @@ def test_once_no_more_nodes_may_come_later_groups_are_tried_on_new_ones_alone():
 
 
 def test_a_node_without_the_key_takes_no_pod_that_spreads():
-    snapshot = Snapshot()
+    snapshot = EstimatorSnapshot()
     snapshot.add("bare", NodeShape(1000, 1000))
     pod = PodShape(1, 1, spread=(TopologySpread(ZONE, 1),))
-    assert snapshot.refusal(pod, 0, "bare") == "PodTopologySpread"
-    assert snapshot.refusal(PodShape(1001, 1), 0, "bare") == "NodeResourcesFit"
+    assert snapshot.failed_filter(pod, 0, "bare") == "PodTopologySpread"
+    assert snapshot.failed_filter(PodShape(1001, 1), 0, "bare") == "NodeResourcesFit"
     with pytest.raises(InputError, match="has a node 'bare' already"):
         snapshot.add("bare", BIG)
 
@@ -304,7 +304,7 @@ def load(cpu, memory=0, **more):
 
 
 def used(pods, node=NODE, **more):
-    return node_utilization(node, pods, Skipped(**more), 0).utilization
+    return node_utilization(node, pods, IgnoredPods(**more), 0).utilization
 
 
 def test_the_larger_share_decides():
@@ -327,7 +327,7 @@ def test_skipped_pods_are_neither_load_nor_capacity():
     assert used([load(500), load(1000, daemon_set=True)], daemon_sets=True) == 0.5
     assert used([load(2000, daemon_set=True)], daemon_sets=True) == 0.0
     whole = [load(2000, daemon_set=True), load(1)]
-    assert resource_utilization(NODE, whole, "cpu", Skipped(daemon_sets=True), 0) == math.inf
+    assert resource_utilization(NODE, whole, "cpu", IgnoredPods(daemon_sets=True), 0) == math.inf
 
 
 def test_a_pod_that_should_be_gone_does_not_count():
@@ -338,10 +338,10 @@ def test_a_pod_that_should_be_gone_does_not_count():
 
 def test_gpu_nodes_are_judged_by_their_gpus():
     pods = [NodePod({"cpu": 2000, "gpu": 1})]
-    assert node_utilization({**NODE, "gpu": 4}, pods, Skipped(), 0, has_gpu=True).utilization == 0.25
-    assert node_utilization(NODE, pods, Skipped(), 0, has_gpu=True).utilization == 0.0
-    assert node_utilization({**NODE, "gpu": 2}, pods, Skipped(), 0).utilization == 0.5  # known by its GPUs alone
-    assert node_utilization({**NODE, "gpu": 0}, pods, Skipped(), 0).utilization == 1.0
+    assert node_utilization({**NODE, "gpu": 4}, pods, IgnoredPods(), 0, has_gpu=True).utilization == 0.25
+    assert node_utilization(NODE, pods, IgnoredPods(), 0, has_gpu=True).utilization == 0.0
+    assert node_utilization({**NODE, "gpu": 2}, pods, IgnoredPods(), 0).utilization == 0.5  # known by its GPUs alone
+    assert node_utilization({**NODE, "gpu": 0}, pods, IgnoredPods(), 0).utilization == 1.0
 
 
 def test_a_node_without_allocatable_is_an_error():
@@ -354,43 +354,43 @@ def test_a_node_without_allocatable_is_an_error():
 
 
 def eligible(config=None, **change):
-    node = replace(Candidate("n", NODE), **change)
+    node = replace(ScaleDownCandidate("n", NODE), **change)
     return eligibility(node, config or EligibilityConfig(), 0)
 
 
 def test_eligibility_in_the_order_of_its_reasons():
     full = {"pods": [load(1001)]}
-    assert eligible() is Unremovable.NO_REASON
-    assert eligible(pods=[load(1000)]) is Unremovable.NO_REASON  # at the threshold
-    assert eligible(**full) is Unremovable.NOT_UNDERUTILIZED
-    assert eligible(**full, ready=False) is Unremovable.NO_REASON
-    assert eligible(EligibilityConfig(scale_down_unready_enabled=False), ready=False) is Unremovable.UNREADY_DISABLED
-    assert eligible(scale_down_disabled=True) is Unremovable.DISABLED
-    assert eligible(scale_down_disabled=True, to_be_deleted_ns=-299 * S) is Unremovable.BEING_DELETED
-    assert eligible(to_be_deleted_ns=-300 * S) is Unremovable.NO_REASON
-    assert eligible(allocatable={"cpu": 0, "memory": 0}) is Unremovable.UNEXPECTED_ERROR
+    assert eligible() is UnremovableReason.NO_REASON
+    assert eligible(pods=[load(1000)]) is UnremovableReason.NO_REASON  # at the threshold
+    assert eligible(**full) is UnremovableReason.NOT_UNDERUTILIZED
+    assert eligible(**full, ready=False) is UnremovableReason.NO_REASON
+    assert eligible(EligibilityConfig(scale_down_unready_enabled=False), ready=False) is UnremovableReason.UNREADY_DISABLED
+    assert eligible(scale_down_disabled=True) is UnremovableReason.DISABLED
+    assert eligible(scale_down_disabled=True, to_be_deleted_ns=-299 * S) is UnremovableReason.BEING_DELETED
+    assert eligible(to_be_deleted_ns=-300 * S) is UnremovableReason.NO_REASON
+    assert eligible(allocatable={"cpu": 0, "memory": 0}) is UnremovableReason.UNEXPECTED_ERROR
     # Upstream asks for the utilization before the readiness.
-    assert eligible(allocatable={"cpu": 0, "memory": 0}, ready=False) is Unremovable.UNEXPECTED_ERROR
+    assert eligible(allocatable={"cpu": 0, "memory": 0}, ready=False) is UnremovableReason.UNEXPECTED_ERROR
 
 
 def test_removable_in_the_order_of_its_reasons():
-    node, group = Unneeded(-601 * S), GroupState(5, min_size=3, ongoing_deletions=1)
-    assert removable(node, group, 0, 0) is Unremovable.NO_REASON
-    assert removable(node, group, 1, 0) is Unremovable.MIN_SIZE_REACHED
-    assert removable(Unneeded(-600 * S), group, 0, 0) is Unremovable.NOT_UNNEEDED_LONG_ENOUGH
-    assert removable(replace(node, ready=False), group, 0, 0) is Unremovable.NOT_UNREADY_LONG_ENOUGH
-    assert removable(node, None, 0, 0) is Unremovable.NOT_AUTOSCALED
-    assert removable(replace(node, scale_down_disabled=True), None, 0, 0) is Unremovable.DISABLED
+    node, group = UnneededNode(-601 * S), GroupState(5, min_size=3, ongoing_deletions=1)
+    assert removable(node, group, 0, 0) is UnremovableReason.NO_REASON
+    assert removable(node, group, 1, 0) is UnremovableReason.MIN_SIZE_REACHED
+    assert removable(UnneededNode(-600 * S), group, 0, 0) is UnremovableReason.NOT_UNNEEDED_LONG_ENOUGH
+    assert removable(replace(node, ready=False), group, 0, 0) is UnremovableReason.NOT_UNREADY_LONG_ENOUGH
+    assert removable(node, None, 0, 0) is UnremovableReason.NOT_AUTOSCALED
+    assert removable(replace(node, scale_down_disabled=True), None, 0, 0) is UnremovableReason.DISABLED
     unset = replace(group, unneeded_ns=None)
-    assert removable(replace(node, scale_down_disabled=True), unset, 0, 0) is Unremovable.UNEXPECTED_ERROR
-    assert removable(Unneeded(0), replace(group, unneeded_ns=0), 0, 0) is Unremovable.NO_REASON
-    assert removable(node, group, 0, 0, nodes_left=0) is Unremovable.MINIMAL_LIMIT
+    assert removable(replace(node, scale_down_disabled=True), unset, 0, 0) is UnremovableReason.UNEXPECTED_ERROR
+    assert removable(UnneededNode(0), replace(group, unneeded_ns=0), 0, 0) is UnremovableReason.NO_REASON
+    assert removable(node, group, 0, 0, nodes_left=0) is UnremovableReason.MINIMAL_LIMIT
 
 
 @given(st.integers(0, 6), st.integers(0, 6), st.integers(0, 10), st.integers(0, 10), st.integers(0, 4))
 def test_no_group_goes_below_its_minimum(empty, drain, minimum, more, ongoing):
     group = GroupState(minimum + more, minimum, ongoing)
-    node = Unneeded(-(10**6) * S)
+    node = UnneededNode(-(10**6) * S)
     gone = removable_at([node] * empty, [node] * drain, group, 0)
     assert len(gone[0]) + len(gone[1]) == min(empty + drain, max(0, more - ongoing))
     assert not gone[1] or len(gone[0]) == empty

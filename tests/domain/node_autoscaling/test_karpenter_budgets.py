@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.node_autoscaling.karpenter.budgets import UNLIMITED, ActiveBudget, NodeBudget, allowed_for
+from k8slab.domain.node_autoscaling.karpenter.budgets import UNLIMITED, ActiveBudget, NodeBudget, allowed_disruptions
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import (
-    Move,
+    ConsolidationMove,
     approves,
     balanced_score,
     eviction_cost,
@@ -95,11 +95,11 @@ def test_the_least_of_the_budgets_that_hold_for_a_reason():
         ActiveBudget(NodeBudget("5", ("Drifted",))),
         ActiveBudget(NodeBudget("1"), active=False),
     ]
-    assert [allowed_for(reason, budgets, 100) for reason in ("Empty", "Drifted")] == [10, 5]
-    assert allowed_for("Empty", [], 100) == UNLIMITED
-    assert allowed_for("Empty", [*budgets, ActiveBudget(NodeBudget("x"))], 100) == 0
-    assert allowed_for("Empty", [*budgets, ActiveBudget(NodeBudget("x", reasons=("Drifted",)))], 100) == 0
-    assert allowed_for("Empty", [*budgets, ActiveBudget(NodeBudget("x"), active=False)], 100) == 10
+    assert [allowed_disruptions(reason, budgets, 100) for reason in ("Empty", "Drifted")] == [10, 5]
+    assert allowed_disruptions("Empty", [], 100) == UNLIMITED
+    assert allowed_disruptions("Empty", [*budgets, ActiveBudget(NodeBudget("x"))], 100) == 0
+    assert allowed_disruptions("Empty", [*budgets, ActiveBudget(NodeBudget("x", reasons=("Drifted",)))], 100) == 0
+    assert allowed_disruptions("Empty", [*budgets, ActiveBudget(NodeBudget("x"), active=False)], 100) == 10
 
 
 def test_a_schedule_needs_a_duration():
@@ -124,15 +124,15 @@ def test_costs():
     ],
 )
 def test_a_moves_score(savings, cost, score, approved):
-    move = Move(savings, cost, 50.0, 70.0)
+    move = ConsolidationMove(savings, cost, 50.0, 70.0)
     assert balanced_score(move) == pytest.approx(score)
     assert approves(move) is approved
 
 
 def test_savings_that_disturb_nobody_are_always_worth_it():
-    move = Move(0.01, 0.0, 50.0, 70.0)
+    move = ConsolidationMove(0.01, 0.0, 50.0, 70.0)
     assert balanced_score(move) == math.inf
     assert approves(move)
-    assert approves(Move(2.0, 5.0, 50.0, 70.0), k=1.0) is False
+    assert approves(ConsolidationMove(2.0, 5.0, 50.0, 70.0), k=1.0) is False
     with pytest.raises(InputError, match="k 0 of the Balanced policy"):
         approves(move, 0)

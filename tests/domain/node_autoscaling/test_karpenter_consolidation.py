@@ -11,19 +11,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.application.node_autoscaling.karpenter import plugin_simulation, simulation
-from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.domain.node_autoscaling.karpenter.batching import BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import (
-    SPOT_TYPES,
+    MIN_SPOT_TYPES,
     candidate_order,
     cheaper_options,
-    interleaved,
+    interleave_pools,
     largest_prefix,
     spot_options,
     within_budgets,
 )
-from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing, relaxations
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError
 from k8slab.kernels.node_autoscaling import node_claims
@@ -56,14 +56,14 @@ def test_a_batch_cannot_pause_for_longer_than_it_lasts():
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["budget", "no room", "pdb"])), max_size=9)))
 def test_only_new_reasons_are_news(looks):
     """Dictionaries: what was said last of each node, against what was told of it."""
-    reasons, told = Reasons(), {}
+    reasons, told = KeepReasons(), {}
     for look in looks:
         reasons.begin()
         said = {}
         for row, why in look:
-            reasons.say(np.array([row]), why)
+            reasons.record(np.array([row]), why)
             said[row] = why
-        rows, why = reasons.news()
+        rows, why = reasons.take_changed()
         assert list(zip(rows.tolist(), why, strict=True)) == [one for one in said.items() if told.get(one[0]) != one[1]]
         told |= said
         reasons.forget(3)
@@ -92,7 +92,7 @@ def test_a_budget_without_a_schedule_is_active_for_ever():
 
 @given(st.lists(st.integers(0, 4), max_size=20))
 def test_pools_take_turns(pools):
-    order = interleaved(np.array(pools, dtype=np.int64)).tolist()
+    order = interleave_pools(np.array(pools, dtype=np.int64)).tolist()
     queues = {pool: [place for place, other in enumerate(pools) if other == pool] for pool in dict.fromkeys(pools)}
     turns = []
     while any(queues.values()):
@@ -180,11 +180,11 @@ def test_spot_is_replaced_by_spot_through_the_gate_alone():
 
 
 def test_one_spot_node_needs_fifteen_cheaper_types_and_is_launched_from_those():
-    few, why = spot_case(SPOT_TYPES - 1)
+    few, why = spot_case(MIN_SPOT_TYPES - 1)
     assert not few.any()
     assert why == "14 cheaper spot types; wanted 15 for a single spot node"
-    many, _ = spot_case(SPOT_TYPES + 3)
-    assert np.flatnonzero(many).tolist() == list(range(3, SPOT_TYPES + 3))
+    many, _ = spot_case(MIN_SPOT_TYPES + 3)
+    assert np.flatnonzero(many).tolist() == list(range(3, MIN_SPOT_TYPES + 3))
     assert spot_case(3, nodes=2)[0].tolist() == [True] * 3 + [False]
 
 
@@ -204,7 +204,7 @@ def test_the_order_in_which_preferences_are_given_up():
         [*(term.topology_key for one in wishes.specs for term in (*one.affinity, *one.anti_affinity)),
          *(one.topology_key for one in wishes.specs[0].spread if one.hard),
          *(rule.key for term in wishes.terms for rule in term.expressions)]
-        for wishes in relaxations(spec, Relaxing(wishes=True, taints=False))
+        for wishes in relaxations(spec, RelaxationPolicy(preferences=True, taints=False))
     ]  # fmt: skip
     assert steps == [
         ["far 50", "near 9", "near 1", "s1", "rule", "s2"],
@@ -218,11 +218,11 @@ def test_the_order_in_which_preferences_are_given_up():
         ["rule"],
     ]
     for wishes in (True, False):
-        assert relaxations(spec, Relaxing(wishes=wishes, taints=False))[-1].specs == (spec,)
+        assert relaxations(spec, RelaxationPolicy(preferences=wishes, taints=False))[-1].specs == (spec,)
 
 
 def test_the_loop_and_the_kernels_mean_the_same():
-    for name in ("DELETE", "REPLACE", "NO_ROOM", "TOO_MANY", "NOT_YET", "TOO_DEAR"):
+    for name in ("DELETE", "REPLACE", "NO_CAPACITY", "MULTIPLE_CLAIMS", "NEEDS_UPCOMING", "TOO_EXPENSIVE"):
         assert getattr(simulation, name) == getattr(node_claims, name), name
-    for name in ("PENDING", "LEAVING", "MOVING", "STUCK", "MANY", "UPCOMING"):
+    for name in ("PENDING", "DRAINING", "MOVING", "UNSCHEDULABLE", "CLAIM_LIMIT", "UPCOMING"):
         assert getattr(plugin_simulation, name) == getattr(node_claims, name), name

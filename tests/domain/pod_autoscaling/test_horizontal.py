@@ -27,7 +27,7 @@ from k8slab.domain.pod_autoscaling.horizontal.rates import (
     store_event,
 )
 from k8slab.domain.pod_autoscaling.horizontal.recommendations import Recommendation, stabilize, stabilize_with_behavior
-from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition, HpaMemory, ScaleTarget, decide, settle
+from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition, HpaMemory, ScaleTarget, decide, record_write
 from k8slab.domain.pod_autoscaling.horizontal.values import (
     MAX_INT32,
     MAX_INT64,
@@ -258,7 +258,7 @@ def test_within_tolerance_nothing_changes_and_beyond_it_the_direction_is_right(u
     matched = pods(len(used))
     ratio = utilization_ratio(dict(enumerate(used)), dict.fromkeys(range(len(used)), 1000), target).ratio
     replicas = cpu(matched, samples(*used), current, target).replicas
-    if TOLERANCE.holds(ratio):
+    if TOLERANCE.contains(ratio):
         assert replicas == current
     else:
         assert (replicas <= len(used)) == (ratio < 1) or replicas == len(used)
@@ -388,7 +388,7 @@ def reasons(decision):
 def test_a_pass_that_scales():
     decision = decided()
     assert (decision.desired_replicas, decision.rescale) == (6, True)
-    done = settle(HPA, decision, 3, 0, written=True)
+    done = record_write(HPA, decision, 3, 0, written=True)
     assert reasons(done) == {
         "AbleToScale": ("True", "SucceededRescale"),
         "ScalingActive": ("True", "ValidMetricFound"),
@@ -396,17 +396,17 @@ def test_a_pass_that_scales():
     }
     assert done.memory.recommendations == (Recommendation(6, 0),)
     assert done.memory.up_events == ()  # without behavior no step is remembered
-    failed = settle(HPA, decision, 3, 0, written=False)
+    failed = record_write(HPA, decision, 3, 0, written=False)
     assert (failed.desired_replicas, failed.rescale) == (3, False)
     assert failed.conditions["AbleToScale"] == Condition("False", "FailedUpdateScale")
 
 
 def test_steps_are_remembered_with_behavior():
     hpa = replace(HPA, behavior=with_defaults(None, None))
-    done = settle(hpa, decided(hpa), 3, 7, written=True)
+    done = record_write(hpa, decided(hpa), 3, 7, written=True)
     assert done.memory.up_events == (ScaleEvent(3, 7),)
     idle = decided(hpa, readings=[samples(0, 0, 0)])
-    assert settle(hpa, idle, 3, 7, written=True).memory.down_events == (ScaleEvent(1, 7),)
+    assert record_write(hpa, idle, 3, 7, written=True).memory.down_events == (ScaleEvent(1, 7),)
 
 
 def test_outside_its_bounds_no_metric_is_read():

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from k8slab.domain.pod_autoscaling.vertical.estimates import (
     MAX_AMOUNT,
     Amounts,
-    History,
     ResourcePolicy,
+    SampleHistory,
     amount_of,
     at_least,
     confidence,
@@ -130,9 +130,9 @@ def test_bad_histograms():
 
 
 def test_confidence_is_the_lesser_of_time_and_samples():
-    assert confidence(History(0, DAY, 720)) == 0.5
-    assert confidence(History(0, DAY // 4, 1440)) == 0.25
-    assert confidence(History(5, 5, 0)) == 0.0
+    assert confidence(SampleHistory(0, DAY, 720)) == 0.5
+    assert confidence(SampleHistory(0, DAY // 4, 1440)) == 0.25
+    assert confidence(SampleHistory(5, 5, 0)) == 0.0
 
 
 def test_confidence_widens_what_little_is_known():
@@ -160,7 +160,7 @@ def usage(value, buckets, count=1440):
 
 
 def test_a_recommendation_from_a_day():
-    history = History(0, DAY, 1440)
+    history = SampleHistory(0, DAY, 1440)
     found = recommend(usage(1.0, CPU_CORES), usage(1e9, MEMORY_BYTES), history)
     # 1 core lies in bucket 36, which ends at 0.01 * (1.05^37 - 1) / 0.05 = 1.016 cores; 15 % more.
     end = CPU_CORES.start(CPU_CORES.find(1.0) + 1)
@@ -170,11 +170,11 @@ def test_a_recommendation_from_a_day():
 
 
 def test_no_history_is_the_minimum_and_no_upper_bound_but_the_users():
-    none = DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), History(0, 0, 0)
+    none = DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), SampleHistory(0, 0, 0)
     found = recommend_all({"a": none, "b": none}, {"b": ResourcePolicy(Amounts(500, 1), Amounts(400 + 200, 2))})
     assert found["a"].target == Amounts(12, 125 * 2**20)
     assert found["b"].target == Amounts(500, 2)
-    little = usage(1.0, CPU_CORES, 1), usage(1e9, MEMORY_BYTES, 1), History(0, 0, 1)
+    little = usage(1.0, CPU_CORES, 1), usage(1e9, MEMORY_BYTES, 1), SampleHistory(0, 0, 1)
     assert recommend(*little).upper_bound == Amounts(MAX_AMOUNT, MAX_AMOUNT)
     assert recommend(*little).lower_bound == Amounts(25, 250 * 2**20)
 
@@ -183,4 +183,4 @@ def test_bad_estimates():
     with pytest.raises(InputError, match="is above maxAllowed"):
         ResourcePolicy(Amounts(2, 2), Amounts(1, 2))
     with pytest.raises(InputError, match="a pod of 0 containers"):
-        recommend(DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), History(0, 0, 0), 0)
+        recommend(DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), SampleHistory(0, 0, 0), 0)

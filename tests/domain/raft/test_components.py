@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from k8slab.domain.raft import Change, Entry, Log, Membership, MembershipChange, Raft, RaftConfig, Snapshot
 from k8slab.domain.raft.errors import EntryTooLarge, LogConflict, MembershipError
 from k8slab.domain.raft.follower import restore
-from k8slab.domain.raft.log import entry_size, within
+from k8slab.domain.raft.log import entry_size, limit_size
 from k8slab.domain.raft.messages import StoreToken
 from k8slab.domain.raft.progress import Inflights, Progress
 from k8slab.domain.raft.quorum import (
@@ -185,13 +185,13 @@ def test_a_full_window_takes_no_more():
 
 def test_a_probe_waits_for_its_answer_and_replication_does_not():
     progress = Progress(next_index=5, inflights=Inflights(2))
-    progress.sent(3, 0)
+    progress.record_append(3, 0)
     assert (progress.paused, progress.next) == (True, 5)
     assert progress.maybe_update(7)
     progress.become_replicate()
-    progress.sent(1, 0)
+    progress.record_append(1, 0)
     assert (progress.paused, progress.next) == (False, 9)
-    progress.sent(1, 0)
+    progress.record_append(1, 0)
     assert (progress.paused, progress.next) == (True, 10)  # the window is full
 
 
@@ -322,7 +322,7 @@ def test_entries_handed_out_to_be_applied_are_bounded_by_bytes():
 @given(sizes=st.lists(st.integers(0, 50), max_size=8), limit=st.integers(0, 100))
 def test_a_message_holds_as_many_entries_as_fit_and_one_at_least(sizes, limit):
     entries = [Entry(index, 1, "x" * size) for index, size in enumerate(sizes, 1)]
-    taken = list(within(entries, limit, entry_size))
+    taken = list(limit_size(entries, limit, entry_size))
     assert taken == entries[: len(taken)]
     assert len(taken) >= min(1, len(entries))
     assert len(taken) <= 1 or sum(map(entry_size, taken)) <= limit

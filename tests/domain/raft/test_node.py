@@ -21,7 +21,7 @@ from k8slab.domain.raft import (
     RaftNode,
     Snapshot,
 )
-from k8slab.domain.raft.errors import EntryTooLarge, ForeignMessage, MembershipError, MemberStopped, StoreLies
+from k8slab.domain.raft.errors import EntryTooLarge, ForeignMessage, MembershipError, MemberStopped, StoreCorrupted
 from k8slab.errors import InputError
 
 
@@ -220,7 +220,7 @@ def test_a_member_that_lost_committed_entries_stops_when_it_learns_of_them():
 def test_a_store_that_holds_what_cannot_be_is_not_started_from(state, entries, words):
     store = MemoryLogStore()
     store.hard_state, store.entries = state, entries
-    with pytest.raises(StoreLies, match=f"member 'a' can't start: its store has .*{words}"):
+    with pytest.raises(StoreCorrupted, match=f"member 'a' can't start: its store has .*{words}"):
         Network("a", stores={"a": store})
 
 

@@ -9,7 +9,7 @@ import pytest
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.controllers import KINDS, ControllersSuite
 from k8slab.experiments.conformance.controllers.compare import differences
-from k8slab.experiments.conformance.controllers.defaults import filled
+from k8slab.experiments.conformance.controllers.defaults import fill_defaults
 from k8slab.experiments.conformance.runner import Case, conform
 from tests.support.paths import SHARED
 
@@ -138,7 +138,7 @@ def test_ranges_of_one_group_count_together():
         "kind": "deletion_budget", "max_scale_down_parallelism": 10, "max_drain_parallelism": 1,
         "atomic_target_sizes": {"slice": 4}, "empty": [["slice", 0, 2], ["web", 1, 3], ["slice", 3, 5], ["web", 3, 4]],
     }  # fmt: skip
-    assert KINDS[case["kind"]](filled(case))["empty"] == [["slice", 0, 2], ["slice", 3, 5], ["web", 1, 4]]
+    assert KINDS[case["kind"]](fill_defaults(case))["empty"] == [["slice", 0, 2], ["slice", 3, 5], ["web", 1, 4]]
 
 
 def test_a_budget_that_nobody_can_reckon_allows_nothing():
@@ -214,7 +214,7 @@ def test_a_probes_warning_is_a_success():
 
 def reconciled(*metrics):
     pod = {"name": "p", "ready": "True", "start": -900, "containers": [{"name": "c", "requests": {"cpu": 1000}}]}
-    return KINDS["reconcile"](filled({
+    return KINDS["reconcile"](fill_defaults({
         "kind": "reconcile", "spec_replicas": 1, "status_replicas": 1, "min": 1, "max": 5, "metrics": metrics,
         "pods": [pod], "cpu_initialization_s": 300, "initial_readiness_delay_s": 30, "external_values_milli": [9],
         "resource_metrics": [{"pod": "p", "ts": 0, "window": 60, "containers": {"c": {"cpu": 500}}}],

@@ -20,7 +20,7 @@ from k8slab.analysis.conformance_report import render
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
-from k8slab.experiments.conformance.kube_scheduler import KubeScheduler, actual
+from k8slab.experiments.conformance.kube_scheduler import KubeScheduler, run_scenario
 from k8slab.experiments.conformance.runner import (
     Case,
     Conformance,
@@ -66,7 +66,7 @@ def test_what_only_informs_is_told_as_recorded() -> None:
     with gzip.open(RECORDED / "edge.jsonl.gz", "rt", encoding="utf-8") as file:
         scenarios = [json.loads(line) for line in file]
     for scenario in scenarios:
-        expected, told = scenario["expect"], actual(scenario)
+        expected, told = scenario["expect"], run_scenario(scenario)
         assert told["nodeOrder"] == expected["nodeOrder"], scenario["id"]
         assert told["preFilter"] == expected["preFilter"], scenario["id"]
 
@@ -318,7 +318,7 @@ def judged(scenario: Json) -> Outcome:
 @pytest.mark.parametrize("name", GIVEN)
 def test_small_scenarios_come_out_as_the_twin_says(name: str) -> None:
     scenario = recorded(name)
-    assert not list(differences(scenario["expect"], actual(scenario)))
+    assert not list(differences(scenario["expect"], run_scenario(scenario)))
     outcome = judged(scenario)
     assert outcome.passed, outcome.differences
     assert outcome.compared == outcome.equal
@@ -332,11 +332,11 @@ def test_recorded_objects_that_an_api_server_would_refuse_are_taken_as_they_are(
         return {**BASE, "category": "mixed", "pod": pod("new", "1", affinity={"nodeAffinity": preferred})}
 
     with pytest.raises(InputError, match="weight is 300; wanted a whole number from 0 to 100"):
-        actual(preferring(300))
-    affinity = actual({**preferring(300), "tags": ["unvalidated"]})["scores"]["n4"]["plugins"]["NodeAffinity"]
+        run_scenario(preferring(300))
+    affinity = run_scenario({**preferring(300), "tags": ["unvalidated"]})["scores"]["n4"]["plugins"]["NodeAffinity"]
     assert (affinity["raw"], affinity["normalized"]) == (300, 100)
     with pytest.raises(InputError, match="weight is 300"):
-        actual(preferring(300))
+        run_scenario(preferring(300))
 
 
 def test_names_that_an_api_server_would_refuse_match_nothing() -> None:
@@ -351,8 +351,8 @@ def test_names_that_an_api_server_would_refuse_match_nothing() -> None:
     )
     scenario = {**BASE, "category": "mixed", "nodes": {"items": [tainted]}, "pod": odd}
     with pytest.raises(InputError, match="wanted one of"):
-        actual(scenario)
-    verdicts = actual({**scenario, "tags": ["unvalidated"]})["filter"]
+        run_scenario(scenario)
+    verdicts = run_scenario({**scenario, "tags": ["unvalidated"]})["filter"]
     assert [verdict["reasons"] for verdict in verdicts.values()] == [["node(s) had untolerated taint {gpu: }"]]
 
 
@@ -426,7 +426,7 @@ def test_types_are_compared_as_well() -> None:
 
 def test_what_only_informs_is_not_compared() -> None:
     scenario = recorded("scores")
-    told = actual({**scenario, "nodes": items(*(NODES["items"][row] for row in (1, 2, 0, 3)))})
+    told = run_scenario({**scenario, "nodes": items(*(NODES["items"][row] for row in (1, 2, 0, 3)))})
     assert told["nodeOrder"] == ["n2", "n1", "n3", "n4"]
     assert {"NodePorts", "VolumeBinding"} < set(told["preFilter"]["skipped"])
     scenario["expect"]["nodeOrder"] = ["n4"]

@@ -11,13 +11,13 @@ import pytest
 from k8slab.domain.raft import Raft
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.raft.codec import (
-    force,
-    message_in,
-    message_out,
+    decode_message,
+    decode_state,
+    encode_message,
+    encode_progress,
+    encode_state,
     name,
-    progress_out,
-    state_in,
-    state_out,
+    override_state,
 )
 from k8slab.experiments.conformance.raft.member import deliver
 from k8slab.experiments.conformance.raft.suite import RaftSuite
@@ -132,7 +132,7 @@ def test_a_read_that_is_not_named_is_passed_on_so_and_never_answered():
     raft = Raft(name(1), [name(1), name(2)])
     raft.become_follower(1, name(2))
     deliver(raft, {"type": "read_index"})
-    assert list(map(message_out, raft.messages)) == [{"type": "read_index", "from": 1, "to": 2}]
+    assert list(map(encode_message, raft.messages)) == [{"type": "read_index", "from": 1, "to": 2}]
     answer = {"type": "read_index_resp", "from": 2, "to": 1, "term": 1, "index": 3}
     for entries in ([], [[0, 0, "x"], [0, 0, "y"]], [[0, 0, "z"]]):
         deliver(raft, {**answer, "entries": entries})
@@ -141,17 +141,17 @@ def test_a_read_that_is_not_named_is_passed_on_so_and_never_answered():
 
 @pytest.mark.parametrize("context", ["text", {"hex": "01ff"}, {"hex": "0100000000000000"}])
 def test_the_context_of_a_heartbeat_comes_back_as_it_was(context):
-    heartbeat = message_in({"type": "heartbeat", "from": 1, "to": 2, "term": 1, "context": context})
-    assert message_out(heartbeat)["context"] == context
+    heartbeat = decode_message({"type": "heartbeat", "from": 1, "to": 2, "term": 1, "context": context})
+    assert encode_message(heartbeat)["context"] == context
 
 
 def test_what_was_sent_to_a_follower_stays_known_when_its_progress_is_set_by_hand():
     raft = Raft(name(1), [name(1), name(2)])
     progress = raft.tracker.progress[name(2)]
     progress.become_replicate()
-    progress.sent(2, 10)
-    progress.sent_commit_index(1)
-    force(raft, {"progress": {"2": {**progress_out(progress), "recent_active": True}}})
+    progress.record_append(2, 10)
+    progress.record_commit(1)
+    override_state(raft, {"progress": {"2": {**encode_progress(progress), "recent_active": True}}})
     progress = raft.tracker.progress[name(2)]
     assert (progress.recent_active, progress.sent_commit, progress.inflights.bytes) == (True, 1, 10)
 
@@ -264,11 +264,11 @@ def test_schedules_that_nobody_recorded_are_played_to_their_end():
 
 def test_restored_leader_sends_no_append_after_snapshot_is_acknowledged():
     follower = {"match": 0, "next": 8, "state": "snapshot", "pending_snapshot": 7}
-    state = state_out(Raft(name(1), [name(1), name(2)])) | {
+    state = encode_state(Raft(name(1), [name(1), name(2)])) | {
         "role": "leader", "lead": 1, "term": 2, "log_base": [7, 2], "commit": 7, "applied": 7, "stable": 7,
         "progress": {"1": {"match": 7, "next": 8, "state": "replicate"}, "2": follower},
     }  # fmt: skip
-    raft = state_in(state, {"election_tick": 10, "heartbeat_tick": 1})
+    raft = decode_state(state, {"election_tick": 10, "heartbeat_tick": 1})
     deliver(raft, {"type": "append_resp", "from": 2, "to": 1, "term": 2, "index": 7})
     assert raft.tracker.progress[name(2)].state == "replicate"
     assert raft.messages == []

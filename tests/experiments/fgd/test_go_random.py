@@ -21,7 +21,7 @@ def test_the_first_values_of_seed_42():
 def test_the_table_is_a_state_of_the_recurrence():
     """A jump by fewer steps, made and walked."""
     steps = 1000
-    values = go_random._filled(1, (20, 10)).tolist()
+    values = go_random._seed_cells(1, (20, 10)).tolist()
     walked = list(values)
     for _ in range(steps):
         walked.append((walked[-607] + walked[-273]) % 2**64)

@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.fgd.run import POLICIES, curves, printed, run_fgd, summary
+from k8slab.experiments.fgd.run import POLICIES, curves, round_like_printf, run_fgd, summary
 from k8slab.experiments.fgd.trace import TRACES, read_trace
 from k8slab.kernels.scheduling import gpu as kernels
 from tests.support.paths import SHARED
@@ -109,14 +109,14 @@ def test_the_first_placements_and_the_failures(policy, nodes, first_failed, fail
 def test_the_end_of_the_run_that_the_authors_show():
     trace = read_trace(DATA, "default")
     run = run_fgd(trace, "06-FGD", 42)
-    assert printed(run.fragmented)[0] == 866232.55
+    assert round_like_printf(run.fragmented)[0] == 866232.55
     assert trace.nodes.cpu.sum() - run.nodes.cpu.sum() == 89_928_302
     assert trace.nodes.memory.sum() - run.nodes.memory.sum() == 328_998_433_325_056
     assert run.used[-1] == 5_919_410
     classes = run.classes()
     assert sum(classes.values()) == pytest.approx(292_590)
     assert sum(classes.values()) - classes["q3_satisfied"] == pytest.approx(run.fragmented[-1], abs=1e-6)
-    assert printed(100 * run.fragmented / (6_212_000 - run.used))[-1] == 99.58
+    assert round_like_printf(100 * run.fragmented / (6_212_000 - run.used))[-1] == 99.58
 
 
 def differing(tables, trace, policy, seed, table):
@@ -180,7 +180,7 @@ def test_random_agrees_in_mean(tables):
 
 def test_rounding_is_that_of_printf():
     values = np.array([0.125, 0.375, 1.005, 2.675, 866232.545, 1e6 + 0.005, 3.14159, 0.0])
-    assert printed(values).tolist() == [float(f"{value:.2f}") for value in values.tolist()]
+    assert round_like_printf(values).tolist() == [float(f"{value:.2f}") for value in values.tolist()]
 
 
 # -- bad input --------------------------------------------------------------------------

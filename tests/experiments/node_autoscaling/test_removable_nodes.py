@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab.analysis.frames import check_frame
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.moving import moving_labels
+from k8slab.datasets.kubernetes.moving import disruption_properties
 from k8slab.domain.api_objects import ApiObjects, DisruptionBudget
 from k8slab.domain.columns import Codes
 from k8slab.domain.node_autoscaling.disruption_labels import (
@@ -166,7 +166,7 @@ def test_local_volumes_that_a_pod_calls_expendable_hold_no_node(named, holds):
     notes = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": named}
     volumes = [{"name": "v", "emptyDir": {}}, {"name": "w", "hostPath": {"path": "/"}}, {"name": "x", "secret": {}}]
     made = ApiObject("Pod", {"metadata": {"name": "p", "annotations": notes}, "spec": {"volumes": volumes}})
-    assert moving_labels(made) == ({LOCAL_STORAGE: "true"} if holds else {})
+    assert disruption_properties(made) == ({LOCAL_STORAGE: "true"} if holds else {})
 
 
 def test_a_budget_without_rules_protects_its_whole_namespace():

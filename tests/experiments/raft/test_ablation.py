@@ -7,24 +7,24 @@ import pytest
 
 from k8slab.domain.raft import RaftConfig
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.raft.ablation import CONDITIONS, DEFAULT, LEVELS, SWITCHES, ablate_elections
+from k8slab.experiments.raft.ablation import CONDITIONS, DEFAULT_SETUP, LEVELS, SWITCHES, ablate_elections
 from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, NetworkModel, Schedule
-from k8slab.simulation.raft.rng import Dice
-from k8slab.simulation.raft.world import World
+from k8slab.simulation.raft.rng import RandomStream
+from k8slab.simulation.raft.world import SimulatedCluster
 from tests.support.distributions import chance_of
 
 SECONDS = 20
 
 
-class _Uneven(World):
+class _Uneven(SimulatedCluster):
     """The laboratory with a loss of its own for each link, and a given rate for each clock."""
 
     def __init__(self, schedule, config, loss, rates):
-        self.loss, self.dice = loss, Dice(schedule.seed, "links")
+        self.loss, self.dice = loss, RandomStream(schedule.seed, "links")
         self.rates = dict(zip(schedule.members, rates, strict=True))
         self.place = {name: number for number, name in enumerate(schedule.members)}
-        super().__init__(schedule, config, watch=False)
+        super().__init__(schedule, config, check_invariants=False)
 
     def _send(self, member, message):
         if not self.dice.chance(self.loss[self.place[message.source], self.place[message.target]]):
@@ -32,7 +32,7 @@ class _Uneven(World):
 
     def _start_clock(self, member):
         period = round(self.schedule.clocks.tick_ns * self.rates[member.name])
-        self._at(self.now + self._chances["clocks"].between(0, period), self._tick, member, member.life, period)
+        self._schedule_event(self.now + self._streams["clocks"].between(0, period), self._tick, member, member.life, period)
 
 
 def object_leaders(runs, setup):
@@ -72,7 +72,7 @@ def long(*case):
 def test_leaders_come_and_go_as_often_as_in_the_object_core(condition, level, switches, runs):
     """Two-sample Kolmogorov-Smirnov on the number of leaders."""
     pre_vote, check_quorum = SWITCHES[switches]
-    parts = {**vars(DEFAULT), **CONDITIONS[condition](5, level), "pre_vote": pre_vote, "check_quorum": check_quorum}
+    parts = {**vars(DEFAULT_SETUP), **CONDITIONS[condition](5, level), "pre_vote": pre_vote, "check_quorum": check_quorum}
     slow = list(object_leaders(runs, ElectionSetup(**parts)))
     fast = run_elections(ElectionSetup(**parts), trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
     assert chance_of(slow, fast) > 0.01, (np.mean(slow), fast.mean())

@@ -13,7 +13,7 @@ from k8slab.domain.raft import election
 from k8slab.domain.raft.timeouts import ElectionTimeouts
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.raft import soak
-from k8slab.experiments.raft.soak import BrokenRule, Soak, play_block, soak_raft
+from k8slab.experiments.raft.soak import BrokenRule, Soak, run_block, soak_raft
 from k8slab.simulation.raft.faults import random_schedule, random_switches
 from k8slab.simulation.raft.lab import play as play_schedule
 
@@ -21,7 +21,7 @@ from k8slab.simulation.raft.lab import play as play_schedule
 @pytest.fixture
 def votes_for_any_log(monkeypatch):
     """A member that votes for a candidate whatever is in its log."""
-    monkeypatch.setattr(election, "answer_vote", _vote_always)
+    monkeypatch.setattr(election, "handle_vote_request", _vote_always)
 
 
 def _vote_always(raft, message):
@@ -29,12 +29,12 @@ def _vote_always(raft, message):
     _ANSWER(raft, message)
 
 
-_ANSWER = election.answer_vote
+_ANSWER = election.handle_vote_request
 
 
 def test_a_soak_is_the_sum_of_its_schedules():
     whole = soak_raft(22, seed=3, workers=2)
-    assert whole == play_block(range(3, 23)) + play_block(range(23, 25))
+    assert whole == run_block(range(3, 23)) + run_block(range(23, 25))
     assert whole.ok
     assert whole.schedules == 22
     assert str(whole).startswith("22 schedules, 0 violations: ")
@@ -51,7 +51,7 @@ def test_a_broken_rule_is_cut_down_and_told(votes_for_any_log):
 
 def test_the_command_says_what_came_and_leaves_with_it(monkeypatch):
     broken = BrokenRule(17, "log matching", "n1 has another entry", ("Crash(at_ns=5, member='n1')",))
-    monkeypatch.setattr(soak, "play_block", lambda seeds: Soak(seeds.start, len(seeds), 9, 8, 7, 6, 0, (broken,)))
+    monkeypatch.setattr(soak, "run_block", lambda seeds: Soak(seeds.start, len(seeds), 9, 8, 7, 6, 0, (broken,)))
     run = CliRunner().invoke(app, ["raft", "soak", "--schedules", "20", "--workers", "1"])
     assert run.exit_code == 1, run.output
     assert run.output.splitlines() == [
@@ -67,14 +67,14 @@ def test_the_command_passes_on_the_shipped_core():
 
 
 def test_an_interrupted_soak_hands_over_what_it_played(monkeypatch):
-    blocks = iter([play_block])
+    blocks = iter([run_block])
 
     def one_then_interrupt(seeds):
         for play in blocks:
             return play(seeds)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(soak, "play_block", one_then_interrupt)
+    monkeypatch.setattr(soak, "run_block", one_then_interrupt)
     with pytest.raises(Interrupted, match=r"interrupted after 20 of 60 schedules: 20 schedules, 0 violations") as told:
         soak_raft(60, workers=1)
     assert told.value.partial.schedules == 20
@@ -110,4 +110,4 @@ def test_voters_that_lag_behind_a_change_of_membership_may_need_an_operator(shif
     run = play_schedule(random_schedule(5280), random_switches(5280))
     assert run.violation is None
     assert run.record.helped
-    assert str(play_block(range(5280, 5281))).endswith("; 1 needed an operator")
+    assert str(run_block(range(5280, 5281))).endswith("; 1 needed an operator")

@@ -277,7 +277,7 @@ EVERY_PLUGIN = Policy(
 @pytest.mark.parametrize("name", ["every plug-in", *k8slab.policy_names()])
 def test_a_manifest_holds_all_that_decides(name: str) -> None:
     policy = EVERY_PLUGIN if name == EVERY_PLUGIN.name else k8slab.policy(name)
-    entry = json.loads(json.dumps(manifests.described(policy)))
+    entry = json.loads(json.dumps(manifests.describe_policy(policy)))
     (again,) = manifests.policies({"policies": [entry]})
     assert (again.name, again.summary, again.ties) == (policy.name, policy.summary, policy.ties)
     assert (again.filters, again.scores, again.post_filter) == (policy.filters, policy.scores, policy.post_filter)
@@ -297,7 +297,7 @@ def test_a_manifest_holds_all_that_decides(name: str) -> None:
     ],
 )
 def test_a_manifest_that_was_altered_is_refused(point: str, plugin: dict[str, Any], message: str) -> None:
-    entry = {**manifests.described(k8slab.policy("first-fit")), point: [plugin]}
+    entry = {**manifests.describe_policy(k8slab.policy("first-fit")), point: [plugin]}
     with pytest.raises(InputError, match=f"the manifest's plug-in {plugin['name']!r} can't be made: {message}"):
         manifests.policies({"policies": [entry]})
 
@@ -329,7 +329,7 @@ def test_numbers_of_numpys_own_are_plain_in_a_manifest(
 )
 def test_a_policy_that_differs_anywhere_is_not_the_manifests(other: Policy) -> None:
     with pytest.raises(InputError, match="'every plug-in' is not the one of the manifest"):
-        manifests.policies({"policies": [manifests.described(EVERY_PLUGIN)]}, [other.renamed(EVERY_PLUGIN.name)])
+        manifests.policies({"policies": [manifests.describe_policy(EVERY_PLUGIN)]}, [other.renamed(EVERY_PLUGIN.name)])
 
 
 def test_a_manifest_tells_what_a_filter_of_ones_own_reads() -> None:
@@ -340,7 +340,7 @@ def test_a_manifest_tells_what_a_filter_of_ones_own_reads() -> None:
 
         return k8slab.policy("first-fit").with_filter(racked).renamed("racked")
 
-    told = manifests.described(filtered("rack"))
+    told = manifests.describe_policy(filtered("rack"))
     assert told["filters"][-1].pop("code_sha256")
     assert told["filters"][-1] == {"name": "racked", "rack": "label('rack')"}
     with pytest.raises(InputError, match="'racked' is not the one of the manifest"):
@@ -642,18 +642,18 @@ def test_a_plugin_that_fails_costs_no_other_run(cluster: k8slab.Cluster, workloa
 
 
 def test_no_bar_where_nobody_looks(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     with progress.progress_bar("comparing", 3) as bar:  # stderr is no terminal here
-        bar.say("hello")
+        bar.print_message("hello")
         bar.advance()
     assert capfd.readouterr() == ("", "")
 
 
 def test_a_bar_in_a_terminal_on_stderr(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     with progress.progress_bar("comparing", 3) as bar:
-        bar.say("compiling kernels")
+        bar.print_message("compiling kernels")
         bar.advance(2)
     out, err = capsys.readouterr()
     assert out == ""
@@ -664,13 +664,13 @@ def test_a_bar_in_a_terminal_on_stderr(capsys: pytest.CaptureFixture[str], monke
 def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, capsys):
     monkeypatch.setattr(progress, "in_notebook", lambda: True)
     monkeypatch.setattr(progress, "_NotebookLine", Spoken)
-    monkeypatch.setattr(progress, "_compiling_said", False)
+    monkeypatch.setattr(progress, "_compilation_announced", False)
     for _ in range(2):
         with progress.progress_bar("comparing", 3):
-            compile_notice.tell()
-            compile_notice.tell()
+            compile_notice.notify()
+            compile_notice.notify()
     assert capsys.readouterr().out == "compiling kernels for the first time (5 to 30 s, once)\n"
-    compile_notice.tell()
+    compile_notice.notify()
     assert capsys.readouterr().out == ""
 
 
@@ -680,9 +680,9 @@ def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, caps
 def test_where_no_bar_is_drawn_one_line_on_stderr_says_so(
     options: Any, told: bool, capfd: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(progress, "_compiling_said", False)
+    monkeypatch.setattr(progress, "_compilation_announced", False)
     with progress.progress_bar("comparing", 3, **options):
-        compile_notice.tell()
+        compile_notice.notify()
     assert capfd.readouterr() == ("", "compiling kernels for the first time (5 to 30 s, once)\n" if told else "")
 
 
@@ -700,7 +700,7 @@ class Spoken:
 
 
 def test_a_line_in_a_notebook(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr(progress, "REDRAW_S", 0.0)
     monkeypatch.setattr(progress, "in_notebook", lambda: True)
     shown: list[str] = []
@@ -711,7 +711,7 @@ def test_a_line_in_a_notebook(capsys: pytest.CaptureFixture[str], monkeypatch: p
 
     monkeypatch.setattr("IPython.display.display", lambda text, display_id: Line())
     with progress.progress_bar("comparing", 4) as bar:
-        bar.say("compiling kernels")
+        bar.print_message("compiling kernels")
         bar.advance(2)
     assert shown[0].startswith("comparing ███████████████░░░░░░░░░░░░░░░ 2/4, ")
     assert shown[-1] == "{}", "the line stays"

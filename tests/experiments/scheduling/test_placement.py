@@ -16,7 +16,7 @@ from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from tests.reference import naive
 
 PATHS = ("tree", "scan", "stepwise")
@@ -73,7 +73,7 @@ def test_every_path_gives_the_same_placement_as_the_slow_twin(policy):
     assert [placement.path for placement in by_path] == list(PATHS)
     for placement in by_path[1:]:
         assert placement.node_rows.tolist() == by_path[0].node_rows.tolist()
-    nodes, pods = columns(cluster, workload, order)
+    nodes, pods = build_columns(cluster, workload, order)
     assert by_path[0].node_rows[order].tolist() == naive.place(policy, nodes, pods, 9)
     assert 0 < by_path[0].placed < len(workload)
 
@@ -150,7 +150,7 @@ def test_amounts_beyond_exact_floats_are_still_right(policy):
     workload = workload_of(*[(100, 2**43 + 2 * i + 1) for i in range(600)])
     placement = schedule(cluster, workload, policy)
     assert placement.path == "stepwise"
-    assert placement.node_rows.tolist() == naive.place(policy, *columns(cluster, workload), 0)
+    assert placement.node_rows.tolist() == naive.place(policy, *build_columns(cluster, workload), 0)
     with pytest.raises(InputError, match="can't run by path 'tree': its scores or amounts are beyond exact float64"):
         schedule(cluster, workload, policy, path="tree")
 
@@ -690,7 +690,7 @@ def test_progress_is_told_to_a_function_or_shown_when_it_lasts(monkeypatch: pyte
             shown.append(-1)
 
     monkeypatch.setattr(progress, "_RichBar", Drawing)
-    monkeypatch.setattr(progress, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True, raising=False)
     schedule(cluster, workload)
     assert shown[-2:] == [300, -1]

@@ -16,8 +16,13 @@ from k8slab.analysis.frames import check_frame
 from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.experiments.scheduling import smallest_change as module
 from k8slab.experiments.scheduling.constraints import Constraint
-from k8slab.experiments.scheduling.placement import columns
-from k8slab.experiments.scheduling.smallest_change import MOST, SmallestChange, smallest_change, smallest_change_on
+from k8slab.experiments.scheduling.placement import build_columns
+from k8slab.experiments.scheduling.smallest_change import (
+    MAX_CONSTRAINTS,
+    SmallestChange,
+    smallest_change,
+    smallest_change_on,
+)
 from k8slab.policies import Policy
 from k8slab.policies.plugins import NodeAffinity, PodTopologySpread
 from tests.reference.kube.objects import REQUIRED
@@ -279,16 +284,16 @@ def test_a_pod_that_fits_needs_no_change() -> None:
 
 
 def test_more_than_a_few_constraints_are_no_small_change() -> None:
-    labels = {f"l{number}": "x" for number in range(MOST)}
-    assert ask([node("a")], pod("p", nodeSelector=labels)).size == MOST
+    labels = {f"l{number}": "x" for number in range(MAX_CONSTRAINTS)}
+    assert ask([node("a")], pod("p", nodeSelector=labels)).size == MAX_CONSTRAINTS
     found = ask([node("a")], pod("p", cpu="9", nodeSelector=labels))
-    assert (found.size, found.fewest, found.changes) == (-1, MOST + 1, ())
+    assert (found.size, found.fewest, found.changes) == (-1, MAX_CONSTRAINTS + 1, ())
     assert found.text == "No change of up to 4 constraints would let default/p run. Each node needs at least 5 lifted."
     assert len(found.frame) == 0
 
 
 def test_a_search_that_is_broken_off_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "TRIED", 3)
+    monkeypatch.setattr(module, "MAX_EVALUATIONS", 3)
     apps = [term(f"db{number}", HOSTNAME) for number in range(3)]
     found = ask([node("a")], pod("p", affinity=near(*apps)))
     assert (found.size, found.complete) == (-1, False)
@@ -321,7 +326,7 @@ def test_pods_that_came_and_went_since_count() -> None:
     cluster = Cluster.from_kubernetes({"kind": "List", "apiVersion": "v1", **items})
     workload = Workload.from_kubernetes({"kind": "List", "apiVersion": "v1", "items": waiting}, "given")
     policy = k8slab.policy("kube-default")
-    snapshot = policy.snapshot(*columns(cluster, workload))
+    snapshot = policy.snapshot(*build_columns(cluster, workload))
     snapshot.evict(0)
     snapshot.evict(1)
     snapshot.assume(0, 0)
@@ -334,7 +339,7 @@ def test_pods_that_came_and_went_since_count() -> None:
     assert change.cuts == {"cpu": 1000}
     assert change.constraints[-1].what.startswith("default/w0 to ")
     assert np.array_equal(before, snapshot.nodes.requested)
-    assert len(snapshot.guests(0)) == 1
+    assert len(snapshot.residents(0)) == 1
 
 
 # -- every set tried -------------------------------------------------------------------------
@@ -460,7 +465,7 @@ def test_the_smallest_sets_are_those_that_trying_all_finds(case: tuple[Json, Jso
     found = ask(objects, asked, profile(scenario["pluginConfig"]))
     assert found.complete
     got = {frozenset(map(atom, change.constraints)): set(change.nodes) for change in found.changes}
-    assert got == naive_smallest_changes(scenario, asked, MOST)
+    assert got == naive_smallest_changes(scenario, asked, MAX_CONSTRAINTS)
 
 
 # -- large clusters ------------------------------------------------------------------------

@@ -58,13 +58,13 @@ def test_each_variant_is_what_schedule_gives(workers: int) -> None:
 
 def test_columns_are_made_once_for_all_that_ask_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[Workload] = []
-    columns = module.columns
+    columns = module.build_columns
 
     def counted(cluster: Cluster, workload: Workload, order: Any) -> Any:
         made.append(workload)
         return columns(cluster, workload, order)
 
-    monkeypatch.setattr(module, "columns", counted)
+    monkeypatch.setattr(module, "build_columns", counted)
     k8slab.what_if(CLUSTER, WORKLOAD, {**{f"seed {i}": {"seed": i} for i in range(5)}, "half": {"requests": 0.5}})
     assert len(made) == 2
     assert made[0] is WORKLOAD

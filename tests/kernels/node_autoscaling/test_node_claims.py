@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 
 from k8slab.kernels.node_autoscaling import node_claims
 from k8slab.kernels.node_autoscaling.node_claims import lower_starts
-from k8slab.kernels.node_autoscaling.node_claims_columns import Nodes, Options, Pods
+from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
 from tests.reference.naive_karpenter import MOVING, Problem, can_hold, scheduled
 from tests.support.refit_cases import fits as has_room_for
 from tests.support.refit_cases import shelves
 from tests.support.strategies import examples
 
-FAILED = {"STUCK": node_claims.STUCK, "MANY": node_claims.MANY, "UPCOMING": node_claims.UPCOMING}
+FAILED = {"STUCK": node_claims.UNSCHEDULABLE, "MANY": node_claims.CLAIM_LIMIT, "UPCOMING": node_claims.UPCOMING}
 
 
 @st.composite
@@ -57,16 +57,16 @@ def arrays(problem, price=None):
 
     allowed = np.array(problem.allowed, dtype=np.bool_).reshape(classes, len(problem.free))
     count, options = len(problem.free), len(problem.room)
-    pods = Pods(
+    pods = ClaimPods(
         np.array(problem.duty, dtype=np.int8), np.array(problem.pod_class, dtype=np.int32),
         whole(problem.request, classes, resources), np.arange(len(problem.pod_class)),
     )  # fmt: skip
-    nodes = Nodes(
+    nodes = ClaimNodes(
         np.arange(count), problem.ready, np.arange(count - problem.ready), np.array(problem.is_open, dtype=np.bool_),
         whole(problem.free, count, resources), np.ascontiguousarray(allowed[:, : problem.ready]),
         np.ascontiguousarray(allowed[:, problem.ready :]), np.zeros(classes, dtype=np.int64),
     )  # fmt: skip
-    choice = Options(
+    choice = LaunchOptions(
         np.array(problem.on_option, dtype=np.bool_).reshape(classes, options), whole(problem.room, options, resources),
         whole(problem.capacity, options, resources), whole(problem.pool, options),
         np.array(price if price is not None else [0.0] * options, dtype=np.float64),
@@ -80,7 +80,7 @@ def arrays(problem, price=None):
 def test_scheduling_equals_naive(problem, strict, most, with_starts):
     pods, given_ = len(problem.pod_class), arrays(problem)
     if with_starts:
-        node_claims.first_rooms(*given_[:2])
+        node_claims.advance_starts(*given_[:2])
     target = np.full(pods, -1, dtype=np.int64)
     left = np.zeros((most + 1, len(problem.room)), dtype=np.bool_)
     used, count = np.zeros((most + 1, len(problem.request[0])), dtype=np.int64), np.zeros(most + 1, dtype=np.int64)
@@ -117,22 +117,22 @@ def test_the_first_node_that_could_go_equals_naive(problem, data):
         queue = [pod for pod in range(pods) if home[pod] in (-1, n)]
         answer = scheduled(relieved(problem, option[n]), queue, closed=(node,), strict=True, most=1)
         if isinstance(answer, str):
-            outcomes.append({"STUCK": node_claims.NO_ROOM, "MANY": node_claims.TOO_MANY, "UPCOMING": node_claims.NOT_YET}[answer])
+            outcomes.append({"STUCK": node_claims.NO_CAPACITY, "MANY": node_claims.MULTIPLE_CLAIMS, "UPCOMING": node_claims.NEEDS_UPCOMING}[answer])
             continue
         cheaper = not answer[1] or any(option_price[g] < price[n] for g in answer[1][0].options)
-        outcomes.append((node_claims.REPLACE if answer[1] else node_claims.DELETE) if cheaper else node_claims.TOO_DEAR)
+        outcomes.append((node_claims.REPLACE if answer[1] else node_claims.DELETE) if cheaper else node_claims.TOO_EXPENSIVE)
         if cheaper:
             expected = answer
             break
     given_ = arrays(problem, option_price)
     if data.draw(st.booleans()):
-        node_claims.first_rooms(*given_[:2])
+        node_claims.advance_starts(*given_[:2])
     outcome = np.zeros(len(nodes), dtype=np.int8)
     target, left = np.full(pods, -1, dtype=np.int64), np.zeros((2, options), dtype=np.bool_)
     by_node = [[pod for pod in range(pods) if home[pod] == n] for n in range(len(nodes))]
     head = np.cumsum([0, *map(len, by_node)])
     base = np.array([pod for pod in range(pods) if home[pod] < 0], dtype=np.int64)
-    found = node_claims.first_move(
+    found = node_claims.find_consolidatable(
         0, np.array(nodes, dtype=np.int64), np.array(price, dtype=np.float64),
         np.array(option, dtype=np.int64), head,
         np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64), base, *given_,

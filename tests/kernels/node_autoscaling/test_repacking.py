@@ -12,9 +12,14 @@ from hypothesis import strategies as st
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import PodGroup, decreasing_order, estimate
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import EstimationLimiter, Threshold
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
-from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, CORDONED, OPEN, UNREADY
-from k8slab.kernels.node_autoscaling.repacking import empty_each, link, pack_new
-from k8slab.kernels.node_autoscaling.scale_down import Eligibility, Nodes, still_worth_trying, worth_trying
+from k8slab.kernels.node_autoscaling.cluster_snapshot import ABSENT, CORDONED, SCHEDULABLE, UNREADY
+from k8slab.kernels.node_autoscaling.repacking import link_pods_by_node, pack_new, simulate_each_drain
+from k8slab.kernels.node_autoscaling.scale_down import (
+    EligibilityRules,
+    ScaleDownNodes,
+    apply_reservations,
+    update_eligibility,
+)
 from tests.support.refit_cases import fits, shelves
 from tests.support.strategies import examples
 
@@ -54,7 +59,7 @@ def arrays(request, free, allowed):
 def lists(where, nodes, pods):
     head = np.full(nodes, -1, dtype=np.int64)
     last, following = head.copy(), np.full(pods, -1, dtype=np.int64)
-    link(np.arange(pods), np.array(where, dtype=np.int64), head, last, following)
+    link_pods_by_node(np.arange(pods), np.array(where, dtype=np.int64), head, last, following)
     return head, following
 
 
@@ -66,7 +71,7 @@ def test_emptying_nodes_equals_naive(case, random):
     asked, may, room = arrays(request, free, allowed)
     head, following = lists(where, len(free), len(classes))
     target, stuck = np.full(len(classes), -1, dtype=np.int64), np.empty(len(nodes), dtype=np.int64)
-    empty_each(
+    simulate_each_drain(
         np.array(nodes, dtype=np.int64), head, following, np.array(classes, dtype=np.int32), asked, may, room,
         np.array(is_open, dtype=np.bool_), target, stuck,
     )  # fmt: skip
@@ -146,20 +151,20 @@ def naively_worth_trying(node, unready_enabled, thresholds, gpu_group):
 def test_nodes_worth_trying_equal_naive(nodes, unready_enabled, gpu_group):
     thresholds = [Fraction(1, 2), Fraction(3, 4)]
     alive, state, group, has, holds = zip(*nodes, strict=True) if nodes else [()] * 5
-    rules = Eligibility(
+    rules = EligibilityRules(
         unready_enabled, np.array(thresholds, dtype=np.float64), np.array([0, 1]), np.array(gpu_group), np.array([2])
     )
     found = np.empty(len(nodes), dtype=np.bool_)
     holds = np.array(holds, dtype=np.int64).reshape(-1, 3, 2)
     left_out = holds[:, :, 1].copy()
     left_out = left_out if left_out.any() else left_out[:0]
-    condition = np.where(alive, [(OPEN, UNREADY, UNREADY, CORDONED)[code] for code in state], ABSENT).astype(np.int8)
+    condition = np.where(alive, [(SCHEDULABLE, UNREADY, UNREADY, CORDONED)[code] for code in state], ABSENT).astype(np.int8)
     has, rows = np.array(has, dtype=np.int64).reshape(-1, 3), np.arange(len(nodes))
-    columns = Nodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
-    worth_trying(rows, columns, left_out, rules, found)
+    columns = ScaleDownNodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
+    update_eligibility(rows, columns, left_out, rules, found)
     assert found.tolist() == [naively_worth_trying(node, unready_enabled, thresholds, gpu_group) for node in nodes]
     # The same where those who count have yet to come; it makes no node worth trying that wasn't.
     before, idle = columns._replace(free=has - holds[:, :, 1]), rows > 0
-    still_worth_trying(rows, rows, holds[:, :, 0].copy(), before, left_out, rules, idle)
+    apply_reservations(rows, rows, holds[:, :, 0].copy(), before, left_out, rules, idle)
     assert idle.tolist() == (found & (rows > 0)).tolist()
     assert (before.free == has - holds[:, :, 1]).all()

@@ -49,7 +49,7 @@ def test_a_pod_uses_its_share_of_what_its_workload_describes(pods, described, sh
         state.add_pods([f"p{row}"], [[0, made_with, 1]], owner=owner)
     usage = PodUsage(state, scale=None)
     for owner, request in enumerate(described):
-        usage.describe(owner, np.array([0, request, 1]))
+        usage.set_declared_request(owner, np.array([0, request, 1]))
     # The last pod was never named: it uses all.
     usage.set_share(rows[:-1], Usage(memory=share), np.random.default_rng(0))
     state.bind(rows, np.zeros(len(rows), dtype=np.int64))
@@ -57,5 +57,5 @@ def test_a_pod_uses_its_share_of_what_its_workload_describes(pods, described, sh
         state.update_pod(row, request=[0, now, 1])
     asked = [described[owner] if owner >= 0 else now for owner, _, now in pods]
     wanted = [each * round(share * 10**6) // 10**6 for each in asked[:-1]] + asked[-1:]
-    assert usage.full(rows, 1).tolist() == usage.of(rows, [1], HOUR)[0].tolist() == wanted
+    assert usage.full(rows, 1).tolist() == usage.by_resource(rows, [1], HOUR)[0].tolist() == wanted
     np.testing.assert_allclose(usage.steady(1), wanted, atol=1)

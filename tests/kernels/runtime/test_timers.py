@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.domain.columns import NEVER
-from k8slab.kernels.runtime.timers import ends_of
+from k8slab.kernels.runtime.timers import completion_times
 from k8slab.simulation.runtime.timers import Timers
 
 DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integers(0, 9)), max_size=100)
@@ -33,5 +33,5 @@ def test_the_last_timers_of_rows_come_by_time_and_then_by_row(rounds):
 def test_pods_that_run_end_after_their_lifetime(pods):
     start, lifetime, node = np.array(pods, dtype=np.int64).reshape(-1, 3).T.copy()
     rows, found = np.arange(len(pods))[::-1].copy(), np.empty_like(start)
-    ends_of(rows, start[rows], lifetime, node.astype(np.int32), found)
+    completion_times(rows, start[rows], lifetime, node.astype(np.int32), found)
     assert found[::-1].tolist() == [min(at + span, NEVER) if on >= 0 else NEVER for at, span, on in pods]

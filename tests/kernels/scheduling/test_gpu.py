@@ -15,7 +15,7 @@ from k8slab.experiments.fgd.go_random import GoRandom
 from k8slab.experiments.fgd.run import _CODES, LARGEST
 from k8slab.kernels._numba import jit
 from k8slab.kernels.scheduling import gpu
-from k8slab.policies.gpu_shapes import shapes_of, typical_of
+from k8slab.policies.gpu_shapes import build_typical, to_kernel_shapes
 from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS, SHAPES, pod_of
 
@@ -35,8 +35,8 @@ def naive_nodes(nodes):
 
 def placed_by_kernel(policy, nodes, shapes, pods, typical, seed=1):
     pod_shape, pod_memory = (np.array([pod[part] for pod in pods], dtype=np.int64) for part in (0, 1))
-    compiled = shapes_of(shapes, MODELS)
-    placed = gpu.Placed(*(np.zeros(len(pods), dtype=np.int64) for _ in range(3)))
+    compiled = to_kernel_shapes(shapes, MODELS)
+    placed = gpu.GpuPlacement(*(np.zeros(len(pods), dtype=np.int64) for _ in range(3)))
     scratch = gpu.scratch_for(nodes, compiled, len(pods))
     state = GoRandom(seed).state()
     gpu.place(_CODES[policy], nodes, compiled, pod_shape, pod_memory, typical, LARGEST, scratch, *state, placed)
@@ -50,7 +50,7 @@ def test_placing_equals_naive(policy, case):
     nodes = empty_nodes(rows)
     twins = naive_nodes(nodes)
     taken = list(zip(shapes, counts, strict=True))
-    typical = typical_of(taken, sum(counts) + 3, MODELS)
+    typical = build_typical(taken, sum(counts) + 3, MODELS)
     weighed = [(weight, pod_of(shape)) for weight, shape in zip(typical.weight.tolist(), shapes, strict=True)]
     expected = naive.naive_place(policy, twins, [pod_of(shapes[s], memory) for s, memory in pods], weighed)
     placed = placed_by_kernel(policy, nodes, shapes, pods, typical)
@@ -71,7 +71,7 @@ def check_nodes(nodes, twins):
         assert (nodes.idle[i], nodes.whole[i]) == (sum(node.gpus), node.gpus.count(1000))
         tags = [node.tags.get("share", 0), *(node.tags.get(f"{k}-gpu", 0) for k in range(1, nodes.tags.shape[1]))]
         assert nodes.tags[i].tolist() == tags
-        assert nodes.kinds[i] == len(node.tags)
+        assert nodes.distinct_tags[i] == len(node.tags)
 
 
 @given(case=CASES, seed=st.integers(0, 2**63 - 1))
@@ -79,7 +79,7 @@ def test_random_placement_keeps_within_capacity_and_fails_only_where_nothing_fit
     rows, (shapes, pods, counts) = case
     nodes = empty_nodes(rows)
     twins = naive_nodes(nodes)
-    typical = typical_of(list(zip(shapes, counts, strict=True)), sum(counts), MODELS)
+    typical = build_typical(list(zip(shapes, counts, strict=True)), sum(counts), MODELS)
     placed = placed_by_kernel("01-Random", nodes, shapes, pods, typical, seed)
     for (s, memory), node, bits in zip(pods, placed.node.tolist(), placed.devices.tolist(), strict=True):
         pod = pod_of(shapes[s], memory)
@@ -95,7 +95,7 @@ def test_random_placement_keeps_within_capacity_and_fails_only_where_nothing_fit
 def test_random_takes_every_feasible_node_and_device_as_often():
     nodes = empty_nodes([(128_000, 9, 2, 0)] * 4)
     shape = (0, 1, 1, "")
-    typical = typical_of([(shape, 1)], 1, MODELS)
+    typical = build_typical([(shape, 1)], 1, MODELS)
     placed = placed_by_kernel("01-Random", nodes, [shape], [(0, 0)] * 4000, typical)
     chosen = np.bincount(2 * placed.node + placed.devices - 1, minlength=8)
     # 500 each, give or take five standard deviations.
@@ -107,7 +107,7 @@ GPUS = st.lists(st.integers(0, 1000), min_size=1, max_size=8)
 
 @given(GPUS, st.integers(0, 40_000), st.integers(0, 1), st.lists(st.tuples(SHAPES, st.integers(1, 9)), min_size=1))
 def test_both_forms_of_fragmentation_equal_naive(gpus, cpu, model, taken):
-    typical = typical_of(taken, sum(count for _, count in taken) + 1, MODELS)
+    typical = build_typical(taken, sum(count for _, count in taken) + 1, MODELS)
     weighed = [(weight, pod_of(shape)) for weight, (shape, _) in zip(typical.weight.tolist(), taken, strict=True)]
     classes = np.empty(7)
     total = gpu.fragment(cpu, np.array(gpus), len(gpus), model, typical, classes)
@@ -122,7 +122,7 @@ def test_both_forms_of_fragmentation_equal_naive(gpus, cpu, model, taken):
 
 def test_fragmentation_by_hand():
     """A node with 4 cores and devices of 300 and 1000; typical pods in quarters, each in another class."""
-    typical = typical_of(
+    typical = build_typical(
         [((1000, 0, 0, ""), 1), ((1000, 500, 1, ""), 1), ((9000, 500, 1, ""), 1), ((1000, 500, 1, "P100"), 1)],
         4,
         MODELS,
@@ -141,8 +141,8 @@ def test_scores_by_hand():
     assert gpu.best_fit(128_000, 8000, 0, 0, LARGEST) == 0
     assert gpu.gpu_packing(node, 0, 1000, 1) == 25  # an idle node of 8
     assert gpu.gpu_clustering(node, 0, 500, 1, LARGEST) == 25  # empty
-    shapes = shapes_of([(0, 300, 1, "")], MODELS)
-    gpu.take(node, 0, shapes, 0, 0, gpu.first_whole_devices(node, 0, 1))
+    shapes = to_kernel_shapes([(0, 300, 1, "")], MODELS)
+    gpu.allocate_pod(node, 0, shapes, 0, 0, gpu.first_whole_devices(node, 0, 1))
     assert node.milli[0].tolist() == [700, *[1000] * 7]
     assert gpu.gpu_packing(node, 0, 300, 1) == 93
     assert gpu.gpu_packing(node, 0, 1000, 2) == 48
@@ -154,8 +154,8 @@ def test_fgd_prefers_the_device_that_nobody_else_can_use():
     """A quarter of a device goes where 250 are left, not where 600 serve the typical half."""
     node = empty_nodes([(64_000, 0, 2, 0)])
     node.milli[0], node.idle[0], node.whole[0] = [600, 250], 850, 0
-    shapes = shapes_of([(0, 250, 1, "")], MODELS)
-    typical = typical_of([((0, 500, 1, ""), 1)], 1, MODELS)
+    shapes = to_kernel_shapes([(0, 250, 1, "")], MODELS)
+    typical = build_typical([((0, 500, 1, ""), 1)], 1, MODELS)
     before = gpu.fragment_exactly(node, 0, typical)
     score, device = gpu.fgd(node, 0, before, shapes, 0, typical, gpu.scratch_for(node, shapes, 1))
     assert (before, device) == (250, 1)
@@ -195,4 +195,4 @@ def test_the_kernels_here_borrow():
 
 def test_without_the_option_they_are_compiled_all_the_same(monkeypatch):
     monkeypatch.delattr("numba.core.options.DefaultOptions._nrt")
-    assert "_nrt" not in jit.borrowing_kernel(_sum_of).targetoptions
+    assert "_nrt" not in jit.no_refcount_kernel(_sum_of).targetoptions

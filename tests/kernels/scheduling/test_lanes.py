@@ -10,38 +10,38 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab.kernels._numba.jit import borrowing_kernel
+from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.scheduling.encoded_scores import (
     MEAN_BITS,
-    Points,
-    are_whole,
-    enter_whole,
-    parts_asked,
+    FixedPointScorer,
+    is_fixed_point_exact,
+    scale_requests,
+    score_fixed_point,
     score_slots,
-    score_whole,
+    store_slot,
 )
-from k8slab.kernels.scheduling.fused_score import Pair, score_by_pair
+from k8slab.kernels.scheduling.fused_score import FusedScorer, score_fused
 from k8slab.kernels.scheduling.lanes import (
     CHANGED,
     LANES,
-    OPEN,
     SAME,
-    carry_lanes,
+    UNRESOLVED,
     count_equal,
     count_tied,
-    highest,
     pick_first,
     pick_tied,
-    raise_lanes,
+    recompute_parent,
+    sibling_max,
+    update_parent,
 )
 from tests.support.strategies import examples
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _raise(rows, child, row, held, counts, was, had):
     if held is None:
-        return raise_lanes(rows, child, row, None, 0, counts, 0, was, had)
-    return raise_lanes(rows, child, row, held, 1, counts, 0, was, had)
+        return recompute_parent(rows, child, row, None, 0, counts, 0, was, had)
+    return recompute_parent(rows, child, row, held, 1, counts, 0, was, had)
 
 
 def _family(dtype, held, seed, values):
@@ -76,9 +76,9 @@ def test_a_row_is_the_maxima_of_eight_and_how_many_have_them(held, counts, dtype
     assert not _raise(rows, 2, 11, given_held, found, None, None)
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _carry(rows, was, held, had, counts, kept):
-    return carry_lanes(rows, 4, 11, was, held, 3, had, counts, 0, kept)
+    return update_parent(rows, 4, 11, was, held, 3, had, counts, 0, kept)
 
 
 @COUNTED
@@ -97,7 +97,7 @@ def test_a_change_is_carried_as_if_all_eight_were_looked_at(held, counts, dtype,
     most, many = _most(rows, there)
     told = _carry(rows, was, there, had, found, kept)
     assert (was[0].tolist(), kept[0].tolist()) == (before, many_before)
-    if told == OPEN:
+    if told == UNRESOLVED:
         assert (np.array(most) < before).any()
         _raise(rows, 2, 11, there, found, None, None)
     else:
@@ -105,11 +105,11 @@ def test_a_change_is_carried_as_if_all_eight_were_looked_at(held, counts, dtype,
     assert (rows[11].tolist(), found[0].tolist()) == (most, many)
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _pick(rows, first, c, best, counts, rank):
     below = 0 if counts is None else 1
     return (
-        highest(rows, first, c),
+        sibling_max(rows, first, c),
         count_tied(rows, first, c, best, counts, below),
         pick_tied(rows, first, c, best, counts, below, rank),
         pick_first(rows, first, c, best),
@@ -138,7 +138,7 @@ def test_the_node_of_a_rank_is_found_among_eight_rows(dtype, held, seed, values)
     assert _pick(rows, first, c, 0, counts, 0)[-1] < 8
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _count_equal(numbers, first, wanted):
     return count_equal(numbers, first, wanted)
 
@@ -167,49 +167,49 @@ def test_whole_points_are_those_of_the_pair(has, least, weights, seed):
     )
     request, has = request.astype(np.float64), np.array(has, dtype=np.float64)
     holds = np.floor(has * draw.choice([0, 0.25, 0.37, 0.5, 1.0], 2))
-    pair = Pair(0, 1, least, np.array(weights, dtype=np.float64))
+    pair = FusedScorer(0, 1, least, np.array(weights, dtype=np.float64))
     whole = weights[1] + weights[2]
     share = np.array(weights[1:3]) * -(-(1 << MEAN_BITS) // whole)
     balance = np.where(request.sum(axis=0) > 0, weights[3], 0).astype(np.int32)
-    sizes = parts_asked(request, np.array([[9.0, 11.0], has]))
+    sizes = scale_requests(request, np.array([[9.0, 11.0], has]))
     assert (sizes is None) == (has.max() > 2**22)
     asked = np.zeros((0, LANES), np.int32) if sizes is None else sizes
-    points = Points(share.astype(np.int32), weights[0], balance[None], np.zeros(0, np.int32), asked)
+    points = FixedPointScorer(share.astype(np.int32), weights[0], balance[None], np.zeros(0, np.int32), asked)
     wanted = np.zeros(LANES, np.int32)
-    score_by_pair(has, holds, request, 7.0, pair, wanted)
+    score_fused(has, holds, request, 7.0, pair, wanted)
     fits = ((holds[:, None] + request <= has[:, None]) | (request <= 0)).all(axis=0)
     allowed = -draw.integers(0, 2, (2, LANES)).astype(np.int32)
     best = np.zeros((4, LANES), np.uint16)
-    if not are_whole(has, holds, pair, points):
+    if not is_fixed_point_exact(has, holds, pair, points):
         assert not least
         assert has.max() >= 2**21
         return
-    score_whole(has, holds, request, 7.0, pair, points, allowed, 1, best, 2, -1)
+    score_fixed_point(has, holds, request, 7.0, pair, points, allowed, 1, best, 2, -1)
     assert best[2].tolist() == (wanted * fits & allowed[1]).tolist()
     if sizes is not None:
-        score_whole(has, holds, request, 7.0, pair, points, allowed, 1, best, 3, 1)
+        score_fixed_point(has, holds, request, 7.0, pair, points, allowed, 1, best, 3, 1)
         assert best[3].tolist() == best[2].tolist()
     assert not best[:2].any()
 
 
 def test_what_is_not_whole_is_left_to_the_pair():
 
-    pair = Pair(0, 1, True, np.ones(4))
+    pair = FusedScorer(0, 1, True, np.ones(4))
     none = np.zeros((1, LANES), np.int32)
-    points = Points(np.array([1, 1], np.int32), 1, none, none[0], none)
+    points = FixedPointScorer(np.array([1, 1], np.int32), 1, none, none[0], none)
     has, none = np.array([10.0, 20.0]), np.zeros(2)
-    assert are_whole(has, none, pair, points)
-    assert not are_whole(np.array([0.0, 20.0]), none, pair, points)
-    assert not are_whole(np.array([2.0**30, 20.0]), none, pair, points)
-    assert not are_whole(has, np.array([11.0, 0.0]), pair, points)
-    assert not are_whole(has, none, pair, points._replace(share=np.zeros(2, np.int32)))
+    assert is_fixed_point_exact(has, none, pair, points)
+    assert not is_fixed_point_exact(np.array([0.0, 20.0]), none, pair, points)
+    assert not is_fixed_point_exact(np.array([2.0**30, 20.0]), none, pair, points)
+    assert not is_fixed_point_exact(has, np.array([11.0, 0.0]), pair, points)
+    assert not is_fixed_point_exact(has, none, pair, points._replace(mean_factor=np.zeros(2, np.int32)))
 
 
-@borrowing_kernel
+@no_refcount_kernel
 def _slots(has, holds, pair, ask, whole, first, left, part, raised, found):
     """Score one pod on nodes that stand in the slots from `first` on. has, holds : float64[2, M]"""
     for i in range(has.shape[1]):
-        enter_whole(has[:, i], holds[:, i], pair, left, part, raised, first + i)
+        store_slot(has[:, i], holds[:, i], pair, left, part, raised, first + i)
     weights = (whole[0], whole[1], whole[2], whole[3], whole[4])
     return score_slots(left, part, raised, first, ask[0], ask[1], weights, found)
 
@@ -240,7 +240,7 @@ def test_a_pods_points_on_many_nodes_are_those_of_fractions(shape, ask, weights,
     ask = [amount * max(most // 50, 1) for amount, most in zip(ask, shape, strict=True)]
     share = np.array(weights[1:3]) * -(-(1 << MEAN_BITS) // (weights[1] + weights[2]))
     whole = np.array([*share, weights[0], weights[3] if any(ask) else 0, 1 + 7], dtype=np.int32)
-    pair = Pair(0, 1, True, np.array(weights, dtype=np.float64))
+    pair = FusedScorer(0, 1, True, np.array(weights, dtype=np.float64))
     left, part = np.full((2, first + slots), -np.inf), np.ones((2, first + slots))
     raised, found = np.zeros((1, first + slots), np.int32), np.full((1, slots), -9, np.int32)
     asked = np.array(ask, dtype=np.float64)
@@ -255,5 +255,5 @@ def test_a_pods_points_on_many_nodes_are_those_of_fractions(shape, ask, weights,
 def test_no_pod_fits_into_an_empty_slot():
     left, part, raised = np.full((2, 8), -np.inf), np.ones((2, 8)), np.zeros((1, 8), np.int32)
     found, whole, none = np.full((1, 8), 5, np.int32), np.ones(5, np.int32), np.zeros((2, 0))
-    assert not _slots(none, none, Pair(0, 1, True, np.ones(4)), np.zeros(2), whole, 0, left, part, raised, found)
+    assert not _slots(none, none, FusedScorer(0, 1, True, np.ones(4)), np.zeros(2), whole, 0, left, part, raised, found)
     assert not found.any()

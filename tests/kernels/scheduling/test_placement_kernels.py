@@ -121,7 +121,7 @@ def test_score_pairs_is_the_weighted_sum(case, data, shape, plugin_weights):
         normalized=np.zeros(NORMALIZED),
     )
     part, total = np.empty(case.used.shape[1]), np.full(case.used.shape[1], -7.0)
-    asked = fast.Asked(case.used, case.request, held.used, held.request, scored.used, scored.request)
+    asked = fast.ScoreInputs(case.used, case.request, held.used, held.request, scored.used, scored.request)
     fast.score_pairs(asked, case.allocatable, scoring, part, total)
     use = (scored.used, case.allocatable, scored.request, case.weight, case.scalar)
     twins = {

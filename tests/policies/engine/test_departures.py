@@ -13,7 +13,7 @@ import k8slab
 from k8slab import policies
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Policy
 from k8slab.policies.engine import tree
 from tests.support.departures import departures
@@ -48,8 +48,8 @@ def test_every_path_decides_as_the_loop(name, problem, seed, ties, look, data):
     policy = policies.policy(name)
     wanted = one_by_one(policy, nodes, pods, leave, seed, ties)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tree, "FEW", 0)
-        patch.setattr(tree, "_LOOK_NS", look)
+        patch.setattr(tree, "FEW_CLASSES", 0)
+        patch.setattr(tree, "_SEARCH_NS", look)
         compares = name == "kube-default" and dislikes(nodes)
         for path in ("stepwise", "scan") if compares else ("stepwise", "scan", "tree"):
             found = policy.place(nodes, pods, seed=seed, ties=ties, path=path, departures=leave)
@@ -60,7 +60,7 @@ def test_every_path_decides_as_the_loop(name, problem, seed, ties, look, data):
 @settings(max_examples=examples(25))
 @given(sequences(), SEEDS, TIES, st.data())
 def test_who_left_keeps_nobody_away_and_attracts_nobody(scenario, seed, ties, data):
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     leave, policy = data.draw(departures(len(inputs[1]))), replace(policy_of(scenario), post_filter=None)
     fast, slow = (
         policy.place(*inputs, seed=seed, ties=ties, path=path, departures=leave) for path in ("scan", "stepwise")

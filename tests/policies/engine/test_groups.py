@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from k8slab import Cluster, Workload, label, policies, score_plugin
 from k8slab.domain.columns import Names, NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.kernels.scheduling import group_placement
 from k8slab.policies import Policy
 from k8slab.policies.engine import dispatch, grouping, scan
@@ -28,13 +28,13 @@ from tests.support.strategies import examples
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
 # Every topology key read host by host, as many keys as usual making groups, all of them.
-PARTS = st.sampled_from([0.0, grouping.GROUPS_PART, 2.0])
+PARTS = st.sampled_from([0.0, grouping.MAX_GROUP_FRACTION, 2.0])
 
 
 def grouped(policy: Policy, nodes: NodeColumns, pods: PodColumns, part: float = 1 / 8, **options: Any) -> list[int]:
     """What the groups decide, which is what the scan decides."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(grouping, "GROUPS_PART", part)
+        patch.setattr(grouping, "MAX_GROUP_FRACTION", part)
         fast = placed(policy, nodes, pods, "groups", **options)
     slow = placed(policy, nodes, pods, "scan", **options)
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
@@ -48,7 +48,7 @@ def repeated(scenario: Any, times: int) -> tuple[NodeColumns, PodColumns]:
     workload = workload_of(scenario)
     rows = np.tile(np.arange(len(workload)), times)
     many = replace(workload.take(rows), names=Names(prefix="q", count=len(rows)))
-    return columns(cluster_of(scenario), many)
+    return build_columns(cluster_of(scenario), many)
 
 
 # What pods of one app say of one another.
@@ -120,7 +120,7 @@ def test_groups_decide_as_the_twin(scenario, part):
     policy = replace(policy_of(scenario), post_filter=None)
     steps = expectation(scenario)["steps"]
     chosen = [int(step["chosen"][1:]) if "chosen" in step else -1 for step in steps]
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     assert grouped(policy, *inputs, part, ties="lowest") == chosen
 
 
@@ -305,7 +305,7 @@ def test_why_there_are_no_groups_is_told(monkeypatch: pytest.MonkeyPatch) -> Non
     with pytest.raises(InputError, match="path 'groups': a node is promised to a waiting pod; path='stepwise' can"):
         KUBE.place(*inputs_of([node("n0"), promised], pod("p")), path="groups")
     selecting = [pod("p"), pod("q", nodeSelector={ZONE: "a"})]
-    monkeypatch.setattr(scan, "SITE_BYTES", 1)
+    monkeypatch.setattr(scan, "STATIC_TABLE_BYTES", 1)
     with pytest.raises(InputError, match=r"path 'groups': its pods see nodes in too many ways .*; path='scan' and"):
         KUBE.place(*inputs_of([node("n0")], *selecting), path="groups")
 
@@ -313,4 +313,4 @@ def test_why_there_are_no_groups_is_told(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_no_pods_are_placed_by_groups_too() -> None:
     cluster = Cluster.from_kubernetes({"kind": "List", "items": [node("n0")]})
     none = Workload.from_kubernetes({"kind": "List", "items": [pod("p")]}).take(np.zeros(0, dtype=np.int64))
-    assert len(placed(KUBE, *columns(cluster, none), "groups").node_rows) == 0
+    assert len(placed(KUBE, *build_columns(cluster, none), "groups").node_rows) == 0

@@ -13,7 +13,7 @@ import pytest
 from k8slab import Cluster, Workload
 from k8slab.errors import InputError
 from k8slab.experiments.conformance import kube_scheduler as suite
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.profile import policy_from_configuration
 from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
 
@@ -67,5 +67,5 @@ def chosen(scenario: Json) -> list[str | None]:
     items = scenario["pending"]["items"] if "pending" in scenario else [scenario["pod"]]
     workload = Workload.from_kubernetes({"apiVersion": "v1", "kind": "PodList", "items": items}, which="given")
     policy = policy_from_configuration({"profiles": [{"pluginConfig": scenario.get("pluginConfig") or []}]})
-    placed = replace(policy, post_filter=None).place(*columns(cluster, workload), ties="lowest", path="groups")
+    placed = replace(policy, post_filter=None).place(*build_columns(cluster, workload), ties="lowest", path="groups")
     return [cluster.names[row] if row >= 0 else None for row in placed.node_rows.tolist()]

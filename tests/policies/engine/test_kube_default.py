@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from k8slab import policies
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions, Policy
 from k8slab.policies.engine import dispatch, scan
 from tests.reference.kube.scenario import expectation
@@ -40,14 +40,14 @@ def test_the_scan_decides_as_the_twin(scenario):
     policy = replace(policy_of(scenario), post_filter=None)
     steps = expectation(scenario)["steps"]
     chosen = [int(step["chosen"][1:]) if "chosen" in step else -1 for step in steps]
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     assert placed(policy, *inputs, "scan", ties="lowest").node_rows.tolist() == chosen
 
 
 @settings(max_examples=examples(25))
 @given(sequences(), SEEDS, TIES)
 def test_the_scan_decides_as_stepwise_and_evicts_the_same(scenario, seed, ties):
-    scanned(policy_of(scenario), *columns(cluster_of(scenario), workload_of(scenario)), seed=seed, ties=ties)
+    scanned(policy_of(scenario), *build_columns(cluster_of(scenario), workload_of(scenario)), seed=seed, ties=ties)
 
 
 @settings(max_examples=examples(15))
@@ -56,7 +56,7 @@ def test_removed_nodes_and_gated_pods_decide_alike(scenario, data):
     for waiting in scenario["pending"]["items"]:
         if data.draw(st.integers(0, 3)) == 0:
             waiting["spec"]["schedulingGates"] = [{"name": "quota"}]
-    nodes, pods = columns(cluster_of(scenario), workload_of(scenario))
+    nodes, pods = build_columns(cluster_of(scenario), workload_of(scenario))
     alive = np.array(data.draw(st.lists(st.booleans(), min_size=len(nodes), max_size=len(nodes))))
     decisions = scanned(policy_of(scenario), replace(nodes, alive=alive), pods)
     for index, row in enumerate(decisions.node_rows.tolist()):
@@ -66,16 +66,16 @@ def test_removed_nodes_and_gated_pods_decide_alike(scenario, data):
 @settings(max_examples=examples(15))
 @given(sequences(), st.sampled_from(policies.policy_names()))
 def test_every_shipped_policy_heeds_other_pods_by_the_scan(scenario, name):
-    scanned(policies.policy(name), *columns(cluster_of(scenario), workload_of(scenario)))
+    scanned(policies.policy(name), *build_columns(cluster_of(scenario), workload_of(scenario)))
 
 
 @settings(max_examples=examples(10))
 @given(sequences())
 def test_tables_that_do_not_fit_in_memory_together_are_made_one_after_another(scenario):
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     whole = placed(policy_of(scenario), *inputs, "scan")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(scan, "SITE_BYTES", 1)
+        patch.setattr(scan, "STATIC_TABLE_BYTES", 1)
         parts = placed(policy_of(scenario), *inputs, "scan")
     assert parts.node_rows.tolist() == whole.node_rows.tolist()
     assert parts.evictions == whole.evictions

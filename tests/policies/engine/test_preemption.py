@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from k8slab import Cluster, DefaultPreemption, Policy, Workload, policies, schedule
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.experiments.scheduling.placement import columns
+from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions
 from k8slab.policies.engine import preemption
-from k8slab.policies.engine.stepwise import Run
+from k8slab.policies.engine.stepwise import PlacementRun
 from tests.reference.kube.objects import Cluster as TwinCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.scenario import expectation, placed_in_turn
@@ -101,10 +101,10 @@ def test_the_kernel_lets_go_whom_numpy_lets_go_at_length(scenario, rule, seed, t
 
 def assert_kernel_as_numpy(scenario: Object, rule: DefaultPreemption, seed: int, ties: Any) -> None:
     policy = replace(policy_of(scenario), post_filter=rule)
-    inputs = columns(cluster_of(scenario), workload_of(scenario))
+    inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     slow = policy.place(*inputs, path="stepwise", seed=seed, ties=ties)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Run, "place", None)  # the scan must not ask numpy
+        patch.setattr(PlacementRun, "place", None)  # the scan must not ask numpy
         fast = policy.place(*inputs, path="scan", seed=seed, ties=ties)
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
     assert fast.evictions == slow.evictions
@@ -117,7 +117,7 @@ def test_the_kernel_decides_as_the_twin(scenario):
     rest = {key: value for key, value in scenario.items() if key != "pending"}
     expected = expectation({**rest, "category": "preemption", "pod": waiting})
     decisions = policy_of(scenario).place(
-        *columns(cluster_of(scenario), workload_of(scenario)), path="scan", ties="lowest"
+        *build_columns(cluster_of(scenario), workload_of(scenario)), path="scan", ties="lowest"
     )
     assert_as_told(scenario, expected["preemption"], decisions)
 
@@ -129,7 +129,7 @@ def test_pod_after_pod_is_decided_as_by_the_twin(scenario, rule):
     told = placed_in_turn(TwinCluster(scenario), waiting, (rule.candidate_percent, rule.candidates))
     cluster, workload = cluster_of(scenario), workload_of(scenario)
     policy = replace(policy_of(scenario), post_filter=rule)
-    decisions = policy.place(*columns(cluster, workload), path="scan", ties="lowest")
+    decisions = policy.place(*build_columns(cluster, workload), path="scan", ties="lowest")
     assert in_turn(decisions, cluster, workload) == told
 
 
@@ -169,7 +169,7 @@ def test_the_compiled_path_decides_as_kube_scheduler_was_seen_to_do() -> None:
                 continue  # those are stepwise
             whole = {**{key: {"items": []} for key in KINDS}, "pluginConfig": [], **scenario}
             whole["pending"] = {"items": [scenario["pod"]]}
-            decisions = both(policy_of(whole), *columns(cluster_of(whole), workload_of(whole)), ties="lowest")
+            decisions = both(policy_of(whole), *build_columns(cluster_of(whole), workload_of(whole)), ties="lowest")
             assert_as_told(whole, scenario["expect"]["preemption"], decisions)
             preempted += bool(decisions.evictions)
     assert preempted >= 20
@@ -293,7 +293,7 @@ def test_on_one_node_nothing_is_counted_twice() -> None:
 
 @pytest.mark.parametrize("bytes_kept", [0, 10**9])
 def test_what_searches_found_may_be_forgotten(monkeypatch: pytest.MonkeyPatch, bytes_kept: int) -> None:
-    monkeypatch.setattr(preemption, "KNOWN_BYTES", bytes_kept)
+    monkeypatch.setattr(preemption, "CACHE_BYTES", bytes_kept)
     there = [node_of(f"n{i}") for i in range(4)]
     there += [pod_of(f"old{i}", f"n{i % 4}", cpu="2", priority=i % 3) for i in range(8)]
     waiting = [pod_of(f"p{i}", cpu=str(1 + i % 3), priority=1 + i % 4) for i in range(12)]

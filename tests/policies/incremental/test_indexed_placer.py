@@ -33,18 +33,18 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     ENDED,
     JOINED,
     NO_JOINS,
-    NO_ROUNDS,
-    Arrears,
-    Course,
-    Ends,
-    Joins,
-    Pods,
-    Rules,
-    Upcoming,
+    NO_SCANS,
+    Completions,
+    DeferredScans,
+    FastForwardInput,
+    IntervalPods,
+    NodeJoins,
+    RetryRules,
+    UpcomingNodes,
 )
 from k8slab.kernels.scheduling.score_index import put_amounts
 from k8slab.policies import policy
-from k8slab.policies.incremental.indexed_placer import Player
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.placer import Placer
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.specs import Deployment, Job
@@ -63,7 +63,7 @@ def test_a_run_is_the_same_under_player_and_placer(rows, name, scale):
     parts = [trace(rows), Deployment("web", {"cpu": "150m"}, replicas=2),
              Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9)]  # fmt: skip
     states = []
-    for maker in (Player, Placer):
+    for maker in (IndexedPlacer, Placer):
         make = lambda p, s, seed, maker=maker: maker(p, s, seed=seed)  # noqa: E731
         world = new_world(NODES, parts, policy(name), 0, 60 * scale, make)
         world.calendar.run_until(60 * scale)
@@ -100,7 +100,7 @@ ACTIONS = st.one_of(
 @given(st.lists(ACTIONS, max_size=14), st.sampled_from(POLICIES))
 def test_it_keeps_in_step_with_any_history(actions, name):
     state = NODES.new_state()
-    player = Player(policy(name), state)
+    player = IndexedPlacer(policy(name), state)
     count = 0
     for act, what in [*actions, ("place", [(300, None), (100, None)])]:
         if act == "place":
@@ -182,7 +182,7 @@ def test_pods_that_look_at_others_are_decided_as_by_a_placer_and_the_others_by_t
     if services:
         state.add_nodes(["i"], [[1000], [1000], [5]], images=Codes.of([(Image(("app:1",), 2**29),)]))
     rule, plain = policy("kube-default").with_ties("random"), (100, None, "", "other", ())
-    player = Player(rule, state, seed=3)
+    player = IndexedPlacer(rule, state, seed=3)
     for act, what in [*history, ("place", [plain]), ("place", [A_WEB]), ("place", [plain, A_WEB])]:
         bound = np.flatnonzero(state.pod_node >= 0)
         rows = np.zeros(0, dtype=np.int64)
@@ -212,7 +212,7 @@ def test_what_a_pod_comes_to_say_of_others_holds_for_those_who_were_asked_for_be
     state = NODES.new_state()
     for node in range(4):
         state.update_node(node, labels={ZONE: str(node % 2)})
-    player, there, web = Player(policy("kube-default"), state), of(state, 0, [A_WEB]), of(state, 1, [A_WEB])
+    player, there, web = IndexedPlacer(policy("kube-default"), state), of(state, 0, [A_WEB]), of(state, 1, [A_WEB])
     state.bind(there, np.array([1]))
     assert player.place(web).tolist() == [3]
     state.update_pod(int(there[0]), spec=PodSpec(anti_affinity=(NEAR_WEB,)))
@@ -238,7 +238,7 @@ def test_pods_that_are_spread_softly_need_no_placer(history, by_default, seed):
             Service("default", app, (Requirement("app", "In", (app,)),)) for app in "ab"
         )))  # fmt: skip
     rule = policy("kube-default")
-    player = Player(rule, state, seed=seed)
+    player = IndexedPlacer(rule, state, seed=seed)
     for pods, gone in history:
         rows = of(state, state.pod_count, [(cpu, own.get(app), app, "default", ()) for app, cpu in pods])
         asked = Placer(rule, state, seed=seed).place(rows)
@@ -263,7 +263,7 @@ def test_nodes_keep_room_for_those_who_were_promised_them(rounds, spread, seed):
     """Who waits is tried again with those who came, in any order; a promise may be given anew, or taken back."""
     state, rule, dice = NODES.new_state(), policy("kube-default"), np.random.default_rng(seed)
     state.set_objects(ApiObjects(services=(Service("default", "all", (Requirement("app", "Exists"),)),) * spread))
-    player = Player(rule, state, seed=seed)
+    player = IndexedPlacer(rule, state, seed=seed)
     for pods in rounds:
         for cpu, priority, node, spec in pods:
             new = pod(state, f"p{state.pod_count}", cpu, priority=priority, specs=Codes.of([spec]),
@@ -283,83 +283,83 @@ def test_nodes_keep_room_for_those_who_were_promised_them(rounds, spread, seed):
 
 def test_pods_that_compare_nodes_are_left_to_the_placer_and_end_what_is_lived_through():
     state = NODES.new_state()
-    player = Player(policy("kube-default"), state)
+    player = IndexedPlacer(policy("kube-default"), state)
     spread = PodSpec(spread=(SpreadConstraint("zone", 1, False, ()),))
     odd, plain = pod(state, "odd", 100, specs=Codes.constant(spread, 1)), pod(state, "plain", 100)
     assert player.place(odd).tolist() == Placer(policy("kube-default"), state).place(odd).tolist()
-    told = player.live(course([(1, plain[0], 10), (2, odd[0], 10)]))
+    told = player.fast_forward(course([(1, plain[0], 10), (2, odd[0], 10)]))
     assert told is not None
-    assert (told.before_ns, told.told.pod.tolist(), told.told.verb.tolist()) == (2, [plain[0]] * 2, [ADDED, BOUND])
+    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (2, [plain[0]] * 2, [ADDED, BOUND])
 
 
 def test_a_policy_that_always_compares_nodes_is_left_to_the_placer():
     state = NODES.new_state()
     sampling = policy("kube-default").sampled(10, at_least=1)
-    player, rows = Player(sampling, state), pod(state, "p", 100)
+    player, rows = IndexedPlacer(sampling, state), pod(state, "p", 100)
     assert player.place(rows).tolist() == Placer(sampling, state).place(rows).tolist()
     assert player.path == "stepwise"
-    assert player.live(course([(0, rows[0], 10)])) is None
+    assert player.fast_forward(course([(0, rows[0], 10)])) is None
 
 
-def course(come: list[tuple[int, int, int]], **pods: Any) -> Course:
+def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
     """(when, row, lifetime) of pods that come; none waits, none runs."""
     at, rows, lasting = (np.array(column, dtype=np.int64) for column in zip(*come, strict=True))
-    numbers = {name: np.zeros(len(come), dtype=np.int64) for name in Pods._fields}
+    numbers = {name: np.zeros(len(come), dtype=np.int64) for name in IntervalPods._fields}
     given = {**numbers, "may_wait": np.ones(len(come), bool), "may_go": np.ones(len(come), bool), **pods}
     none = np.zeros(0, dtype=np.int64)
-    rules = Rules(np.zeros(1, np.int64), 10**9, True, 300, 30, np.zeros(0, bool))
-    come_and_run = Pods(**{**given, "row": rows, "lifetime_ns": lasting})
-    return Course(100, at, come_and_run, Ends(none, none, none, none), none, 0, rules, NO_JOINS)
+    rules = RetryRules(np.zeros(1, np.int64), 10**9, True, 300, 30, np.zeros(0, bool))
+    come_and_run = IntervalPods(**{**given, "row": rows, "lifetime_ns": lasting})
+    return FastForwardInput(100, at, come_and_run, Completions(none, none, none, none), none, 0, rules, NO_JOINS)
 
 
 def test_what_something_else_would_follow_from_is_not_lived_through():
     state = NODES.new_state()
-    player = Player(policy("most-allocated"), state)
+    player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c", "d"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1], [100, 10, 1]])
     a, b, c = work.add_to(state)[:3].tolist()
     come = [(1, a, 50), (2, b, 50), (2, c, 50)]
-    told = player.live(course(come, may_wait=np.zeros(3, bool)))
+    told = player.fast_forward(course(come, may_wait=np.zeros(3, bool)))
     # The second fits nowhere: its instant isn't begun, and all is as before it.
     assert told is not None
-    assert (told.before_ns, told.told.pod.tolist(), told.told.verb.tolist()) == (2, [a, a], [ADDED, BOUND])
-    assert (player._filled.board.requested * player._filled.units.T).sum(axis=0).tolist() == [1900, 10, 1]
+    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (2, [a, a], [ADDED, BOUND])
+    assert (player._built.index.requested * player._built.units.T).sum(axis=0).tolist() == [1900, 10, 1]
 
 
 def test_those_who_wait_are_tried_when_a_pod_ends():
     state = NODES.new_state()
-    player = Player(policy("most-allocated"), state)
+    player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1]])
     a, b, c = work.add_to(state).tolist()
-    told = player.live(course([(1, a, 50), (2, b, 50), (3, c, 10)]))
+    told = player.fast_forward(course([(1, a, 50), (2, b, 50), (3, c, 10)]))
     assert told is not None
     assert told.before_ns == 100
-    happened = zip(told.told.at_ns.tolist(), told.told.verb.tolist(), told.told.pod.tolist(), strict=True)
+    happened = zip(told.events.at_ns.tolist(), told.events.event_type.tolist(), told.events.pod.tolist(), strict=True)
     assert list(happened) == [
         (1, ADDED, a), (1, BOUND, a), (2, ADDED, b), (3, ADDED, c), (3, BOUND, c), (13, ENDED, c),
         (51, ENDED, a), (51, BOUND, b),
     ]  # fmt: skip
-    assert (told.line.tolist(), told.tried, told.refused_ns.tolist(), told.refused.tolist()) == ([], 5, [2], [1])
+    assert (told.queue.tolist(), told.attempts, told.failed_ns.tolist(), told.failed.tolist()) == ([], 5, [2], [1])
 
 
 def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgotten():
     state = NODES.new_state()
-    player = Player(policy("most-allocated"), state)
+    player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [1900, 10, 1]])
     a, b, c = work.add_to(state).tolist()
     like = NodeTemplate("big", np.array([2000, 1000, 5]), np.zeros(3, dtype=np.int64))
     small, there = NodeTemplate("small", np.array([100, 10, 5]), np.zeros(3, dtype=np.int64)), state.node_count
-    joins = Joins(np.array([3, 5, 9]), np.arange(there, there + 3), np.arange(3), np.full(3, -1), NO_JOINS.allowed)
+    joins = NodeJoins(np.array([3, 5, 9]), np.arange(there, there + 3), np.arange(3), np.full(3, -1), NO_JOINS.allowed)
     come = course([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(joins=joins)
-    told = player.live(come, [small, like, like])
+    told = player.fast_forward(come, [small, like, like])
     assert told is not None
     # b waits until a node comes that is large enough; c finds none at 6, which is for somebody else to live through.
-    happened = zip(told.told.at_ns.tolist(), told.told.verb.tolist(), told.told.node.tolist(), strict=True)
+    happened = zip(told.events.at_ns.tolist(), told.events.event_type.tolist(), told.events.node.tolist(), strict=True)
     assert list(happened) == [
-        (1, ADDED, -1), (1, BOUND, told.told.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
+        (1, ADDED, -1), (1, BOUND, told.events.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
         (5, BOUND, there + 1),
     ]  # fmt: skip
-    assert (told.before_ns, player._filled.rows.tolist()[-2:]) == (6, [there, there + 1])
-    assert not player._filled.board.allowed[len(player._filled.rows) :].any()
+    assert (told.before_ns, player._built.rows.tolist()[-2:]) == (6, [there, there + 1])
+    assert not player._built.index.allowed[len(player._built.rows) :].any()
 
 
 def naively_all_have_room(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
@@ -384,10 +384,10 @@ def test_a_course_ends_at_a_look_unless_all_who_wait_have_room_on_upcoming_nodes
     rows = [pod(state, f"p{k}", 10**6).item() for k in range(len(pods))]
     (request, priority, shunned), (nodes, room) = np.array(pods).T.copy(), np.array(groups).T.copy()
     allowed = shunned[:, None] != np.arange(len(groups))
-    upcoming = Upcoming(nodes, room[:, None], np.arange(len(pods), dtype=np.int32), request[:, None], allowed)
+    upcoming = UpcomingNodes(nodes, room[:, None], np.arange(len(pods), dtype=np.int32), request[:, None], allowed)
     come = course([(1 + row, row, 50) for row in rows], priority=priority, may_wait=np.ones(len(rows), dtype=np.bool_))
-    come = come._replace(before_ns=25, rounds=NO_ROUNDS._replace(next_ns=10, every_ns=10, upcoming=upcoming))
-    told = Player(policy("most-allocated"), state).live(come)
+    come = come._replace(before_ns=25, scans=NO_SCANS._replace(next_ns=10, period_ns=10, upcoming=upcoming))
+    told = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
     assert told is not None
     assert told.before_ns == (25 if naively_all_have_room(pods, groups) else 10)
 
@@ -414,18 +414,18 @@ def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int
 def test_a_course_goes_on_over_looks_until_a_node_could_join_that_they_ask_for(came, others, boots):
     state = NODES.new_state()
     pods = [(at, pod(state, f"p{at}", 10**6).item(), 50) for at in came]
-    arrears = Arrears(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
+    arrears = DeferredScans(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
     come = course(pods, may_wait=np.ones(len(pods), dtype=np.bool_))
-    come = come._replace(before_ns=95, rounds=NO_ROUNDS._replace(next_ns=10, every_ns=10, arrears=arrears))
-    told = Player(policy("most-allocated"), state).live(come)
+    come = come._replace(before_ns=95, scans=NO_SCANS._replace(next_ns=10, period_ns=10, deferred=arrears))
+    told = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
     assert told is not None
-    waited = [[at, row] for at, row in arrears.waited.T.tolist() if 0 < at < told.before_ns]
+    waited = [[at, row] for at, row in arrears.pending.T.tolist() if 0 < at < told.before_ns]
     assert (told.before_ns, waited) == naively_put_off(came, others, boots)
 
 
 def test_nodes_that_come_and_go_get_rows_of_the_table():
     state = NODES.new_state()
-    player = Player(policy("kube-default"), state)
+    player = IndexedPlacer(policy("kube-default"), state)
     for step in range(200):
         rows = pod(state, f"p{step}", 300)
         asked, told = Placer(policy("kube-default"), state).place(rows), player.place(rows)
@@ -436,9 +436,9 @@ def test_nodes_that_come_and_go_get_rows_of_the_table():
             gone = int(np.flatnonzero(state.node_alive)[step % 4])
             state.finish(state.pods_on(gone))
             state.remove_node(gone)
-    assert len(player._filled.rows) < state.node_count
+    assert len(player._built.rows) < state.node_count
     with pytest.raises(AssertionError, match="no table"):
-        Player(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
+        IndexedPlacer(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 4, 8, 9]), st.integers(0, 2)), max_size=4))
@@ -459,7 +459,7 @@ def test_amounts_are_put_on_the_board_in_whole_units_or_refused(told):
 def test_a_pod_that_is_resized_in_place_leaves_others_what_it_leaves_now(cpu, resized, node):
     state = Cluster.of(["a"], [[1000], [1000], [9]]).new_state()
     rows = Workload.of(["x", "y", "z"], [[cpu, 1, 1]] * 3).add_to(state)
-    player = Player(policy("kube-default"), state)
+    player = IndexedPlacer(policy("kube-default"), state)
     state.bind(rows[:2], player.place(rows[:2]))
     player.place(rows[:0])
     state.update_pod(1, request=[resized, 1, 1])

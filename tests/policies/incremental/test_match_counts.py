@@ -10,7 +10,7 @@ from k8slab.datasets import Cluster
 from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import selects
-from k8slab.policies.incremental.match_counts import Crowding
+from k8slab.policies.incremental.match_counts import MatchCounts
 from tests.support.strategies import examples
 
 NODES = Cluster.of(["a", "b", "c"], [[10**6] * 3, [10**6] * 3, [99] * 3])
@@ -24,7 +24,7 @@ ACTS = st.sampled_from(["add", "add", "bind", "finish", "leave", "unbind", "remo
 @given(st.lists(st.tuples(ACTS, st.integers(0, 99)), max_size=40))
 def test_it_counts_as_a_look_at_all_pods_does(history):
     state = NODES.new_state()
-    crowding = Crowding(state)
+    crowding = MatchCounts(state)
     asked = GROUPS[:2]
     for act, what in [*history, ("ask", 4)]:
         pods = np.flatnonzero(state.pod_alive & (state.pod_phase == 0) & (state.pod_node < 0))
@@ -39,10 +39,10 @@ def test_it_counts_as_a_look_at_all_pods_does(history):
             state.add_nodes([f"n{state.node_count}"], [[10**6], [10**6], [99]])
         elif act == "ask":
             asked = [*dict.fromkeys([*asked, GROUPS[what % 5]])]
-            numbers = crowding.number(asked)
+            numbers = crowding.register(asked)
             crowding.catch_up()
             for group, number in zip(asked, numbers.tolist(), strict=True):
-                assert crowding.here[number, : state.node_count].tolist() == counted(state, *group)
+                assert crowding.counts[number, : state.node_count].tolist() == counted(state, *group)
         elif act == "bind" and len(pods):
             state.bind(pods[[what % len(pods)]], np.array([what % state.node_count]))
         elif len(bound):

@@ -18,7 +18,7 @@ from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import HOSTNAME, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.policies import Policy, policy
-from k8slab.policies.incremental.victims import Victims
+from k8slab.policies.incremental.victims import VictimFinder
 from k8slab.state import ClusterState
 from tests.support.strategies import examples
 
@@ -204,5 +204,5 @@ def test_filters_that_nobody_knows_are_left_to_the_policy() -> None:
     state = ClusterState()
     state.add_nodes(["n"], [[1000], [1000], [5]])
     pods = state.pod_columns(state.add_pods(["p"], [[1000, 0, 1]], priority=1))
-    assert Victims(KUBE, state).can(pods)
-    assert not Victims(KUBE.with_filter(Fussy()), state).can(pods)
+    assert VictimFinder(KUBE, state).supports(pods)
+    assert not VictimFinder(KUBE.with_filter(Fussy()), state).supports(pods)

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.disruption.descheduling import (
-    Movable,
-    NodeUse,
-    deviating,
+    EvictablePod,
+    NodeUsage,
+    deviation_thresholds,
     eviction_order,
     high_node_utilization,
     low_node_utilization,
@@ -29,8 +29,8 @@ from k8slab.simulation.health.specs import DisruptionBudget, Health
 
 def node(number, *pods, has=10, schedulable=True):
     """Pods are (pod, request) of one resource."""
-    movable = [Movable(pod, (request,)) for pod, request in pods]
-    return NodeUse(number, (sum(r for _, r in pods),), (has,), movable, schedulable)
+    movable = [EvictablePod(pod, (request,)) for pod, request in pods]
+    return NodeUsage(number, (sum(r for _, r in pods),), (has,), movable, schedulable)
 
 
 def test_overused_nodes_give_until_they_are_at_their_target():
@@ -47,7 +47,7 @@ def test_overused_nodes_give_until_they_are_at_their_target():
 
 
 def test_the_fullest_gives_first_and_the_least_important_goes_first():
-    pods = [Movable(1, (2,), priority=5), Movable(2, (2,), qos=2), Movable(3, (2,), qos=0), Movable(4, (2,), -1)]
+    pods = [EvictablePod(1, (2,), priority=5), EvictablePod(2, (2,), qos=2), EvictablePod(3, (2,), qos=0), EvictablePod(4, (2,), -1)]
     assert [one.pod for one in eviction_order(pods)] == [4, 3, 2, 1]
     nodes = [node(0, (1, 6)), node(1, (2, 4), (3, 5)), node(2)]
     assert low_node_utilization(nodes, [20], [50])[0] == (2, 1)
@@ -63,8 +63,8 @@ def test_who_does_not_go_leaves_its_place_to_the_next():
 
 def test_who_tolerates_no_node_with_room_stays():
     taints = (Taint("gpu", "", "NoSchedule"),)
-    pods = [Movable(1, (4,)), Movable(2, (4,), tolerations=(Toleration("gpu", "Exists"),))]
-    full, tainted = NodeUse(0, (8,), (10,), pods), NodeUse(1, (0,), (10,), taints=taints)
+    pods = [EvictablePod(1, (4,)), EvictablePod(2, (4,), tolerations=(Toleration("gpu", "Exists"),))]
+    full, tainted = NodeUsage(0, (8,), (10,), pods), NodeUsage(1, (0,), (10,), taints=taints)
     assert low_node_utilization([full, tainted], [20], [50]) == [(2, 0)]
     assert low_node_utilization([full, tainted, node(2)], [20], [50]) == [(1, 0)]
 
@@ -85,11 +85,11 @@ def test_a_share_is_rounded_as_upstream_rounds_it():
 
 def test_thresholds_by_deviation():
     nodes = [node(0, (1, 2)), node(1, (2, 6))]
-    assert deviating(nodes, [10], [10]) == ([30.0], [50.0])
+    assert deviation_thresholds(nodes, [10], [10]) == ([30.0], [50.0])
     # Who has none of a resource isn't counted in its mean.
-    assert deviating([*nodes, node(2, has=0)], [10], [10]) == ([30.0], [50.0])
-    assert deviating([node(0, has=0)], [10], [10]) == ([0.0], [10.0])
-    assert deviating(nodes, [90], [90]) == ([0.0], [100.0])
+    assert deviation_thresholds([*nodes, node(2, has=0)], [10], [10]) == ([30.0], [50.0])
+    assert deviation_thresholds([node(0, has=0)], [10], [10]) == ([0.0], [10.0])
+    assert deviation_thresholds(nodes, [90], [90]) == ([0.0], [100.0])
 
 
 def test_underused_nodes_are_emptied_where_others_have_room():

@@ -12,8 +12,8 @@ from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.streams import Streams
 from k8slab.simulation import ClusterAutoscaler, DaemonSet, Deployment, InstanceType, NodeGroup, cluster_of
-from k8slab.simulation.health.added_nodes import Beginning, Newcomer, drawing_for
-from k8slab.simulation.health.fault_times import FaultTargets, together
+from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler
+from k8slab.simulation.health.fault_times import FaultTargets, combine_faults
 from k8slab.simulation.health.faults import (
     CorrelatedFailures,
     FlappingHeartbeats,
@@ -141,12 +141,12 @@ def beginning(fault, racks=("a", "a", "b"), seed=1):
     rows = [f"n-{row}" for row in range(len(racks))]
     targets = FaultTargets(Names(rows), {"rack": Codes.of(racks)})
     streams = Streams(seed)
-    drawn = together([fault.draw(targets, 100 * DAY, streams.generator(f"faults/{fault.name}"))])
-    return Beginning(targets, drawn, 100 * DAY, streams)
+    drawn = combine_faults([fault.draw(targets, 100 * DAY, streams.generator(f"faults/{fault.name}"))])
+    return InitialFaults(targets, drawn, 100 * DAY, streams)
 
 
 def newcomer(name, row, rack="a", at=DAY, neighbours=()):
-    return Newcomer(row, name, {"rack": rack}, at, lambda label: list(neighbours))
+    return AddedNode(row, name, {"rack": rack}, at, lambda label: list(neighbours))
 
 
 def lists(times):
@@ -156,15 +156,15 @@ def lists(times):
 @pytest.mark.parametrize("fault", [*ALL[:5], CorrelatedFailures(mtbf="5d")], ids=lambda fault: fault.kind)
 def test_draws_depend_on_seed_and_name_alone(fault):
     begun = beginning(fault)
-    one = drawing_for(fault, begun)(newcomer("x", 3))
+    one = make_fault_sampler(fault, begun)(newcomer("x", 3))
     assert len(one.start_ns)
     assert (one.start_ns >= DAY).all()
     assert set(one.node_row.tolist()) == {3}
-    others = drawing_for(fault, begun)
+    others = make_fault_sampler(fault, begun)
     others(newcomer("y", 3, rack="b"))
     again = others(newcomer("x", 4))
     assert lists(one._replace(node_row=one.node_row + 1)) == lists(again)
-    other_name, other_seed = drawing_for(fault, begun), drawing_for(fault, beginning(fault, seed=2))
+    other_name, other_seed = make_fault_sampler(fault, begun), make_fault_sampler(fault, beginning(fault, seed=2))
     assert lists(other_name(newcomer("z", 3)))[0] != lists(one)[0] != lists(other_seed(newcomer("x", 3)))[0]
 
 
@@ -172,12 +172,12 @@ def test_faults_of_named_nodes_and_of_pods_leave_newcomers_alone():
     named = NodeFailures(mtbf="1h", nodes=["n-0"])
     crash = k8slab.simulation.PodCrashes(mtbf="1h")
     for fault in (named, crash):
-        assert not len(drawing_for(fault, beginning(fault))(newcomer("x", 3)).start_ns)
+        assert not len(make_fault_sampler(fault, beginning(fault))(newcomer("x", 3)).start_ns)
 
 
 def test_a_rack_that_was_not_there_has_outages_that_all_its_nodes_share():
     fault = RackFailures(mtbf="5d", repair="1h")
-    draw = drawing_for(fault, beginning(fault))
+    draw = make_fault_sampler(fault, beginning(fault))
     known = draw(newcomer("x", 3, rack="a"))
     mine = beginning(fault).drawn
     expected = mine.take((mine.node_row == 0) & (mine.end_ns > DAY))
@@ -187,13 +187,13 @@ def test_a_rack_that_was_not_there_has_outages_that_all_its_nodes_share():
     assert first.start_ns.tolist() != known.start_ns.tolist()
     assert late.end_ns.tolist() == [end for end in first.end_ns.tolist() if end > 50 * DAY]
     only = RackFailures(mtbf="5d", values=["b"])
-    assert not len(drawing_for(only, beginning(only))(newcomer("x", 3)).start_ns)
+    assert not len(make_fault_sampler(only, beginning(only))(newcomer("x", 3)).start_ns)
 
 
 def test_correlated_failures_go_both_ways():
     fault = CorrelatedFailures(mtbf="5d", probability=1.0, lag="30s")
     begun = beginning(fault)
-    draw = drawing_for(fault, begun)
+    draw = make_fault_sampler(fault, begun)
     found = draw(newcomer("x", 3, neighbours=[(0, "n-0"), (1, "n-1")]))
     own, taken = found.take(found.node_row == 3), found.take(found.node_row != 3)
     at, struck = fault.strikes(begun.targets, 100 * DAY, begun.streams.generator(f"faults/{fault.name}"))

@@ -16,8 +16,8 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError
 from k8slab.experiments.runtime.simulation import Simulation
-from k8slab.simulation.health.detection import judge
-from k8slab.simulation.health.fault_times import merged
+from k8slab.simulation.health.detection import match_suspicions
+from k8slab.simulation.health.fault_times import merge_intervals
 from k8slab.simulation.health.faults import ListedFailures
 from tests.support.detection_runs import small_run
 
@@ -26,13 +26,13 @@ spans = st.lists(st.tuples(st.integers(0, 2), st.integers(0, 30), st.integers(1,
 
 def apart(given_spans):
     node, start, length = (np.array([row[c] for row in given_spans], dtype=np.int64) for c in range(3))
-    return merged(node, start * SECOND_NS, (start + length) * SECOND_NS)
+    return merge_intervals(node, start * SECOND_NS, (start + length) * SECOND_NS)
 
 
 @given(spans, spans)
 def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans):
     down, suspected = apart(down_spans), Suspicions(*apart(suspected_spans))
-    found = judge(*down, suspected)
+    found = match_suspicions(*down, suspected)
     scores = found.scores()
 
     def seconds(node, start, end):
@@ -42,7 +42,7 @@ def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans
     is_suspected = set().union(*(seconds(*row) for row in zip(*suspected, strict=True)))
     right = [bool(seconds(*row) & is_down) for row in zip(*suspected, strict=True)]
     seen = [sorted(s for _, s in seconds(*row) & is_suspected) for row in zip(*down, strict=True)]
-    assert found.right.tolist() == right
+    assert found.correct.tolist() == right
     assert scores["found"] == sum(map(bool, seen))
     assert scores["wrong_s"] == len(is_suspected - is_down)
     delays = [at[0] - start // SECOND_NS for at, start in zip(seen, down[1].tolist(), strict=True) if at]
@@ -54,7 +54,7 @@ def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans
 
 
 def test_without_outages_or_suspicions_shares_are_missing():
-    scores = judge(*apart([]), Suspicions(*apart([]))).scores()
+    scores = match_suspicions(*apart([]), Suspicions(*apart([]))).scores()
     assert np.isnan(scores["precision"])
     assert np.isnan(scores["recall"])
     assert scores["wrong_s"] == 0

@@ -23,10 +23,10 @@ from k8slab.simulation.health.fault_times import (
     SLOW,
     FaultTargets,
     Weibull,
+    combine_faults,
+    draw_renewals,
     fault_times,
-    merged,
-    renewals,
-    together,
+    merge_intervals,
 )
 from k8slab.simulation.health.faults import (
     KINDS,
@@ -80,7 +80,7 @@ def test_exponential_lengths_have_no_memory_and_weibull_below_one_comes_in_burst
 
 
 def test_a_node_fails_again_only_when_it_is_back():
-    which, start, duration = renewals(20, Weibull(HOUR), Weibull(HOUR), WEEK, rng())
+    which, start, duration = draw_renewals(20, Weibull(HOUR), Weibull(HOUR), WEEK, rng())
     for node in range(20):
         mine = np.argsort(start[which == node])
         begins, ends = start[which == node][mine], (start + duration)[which == node][mine]
@@ -92,7 +92,7 @@ def test_a_node_fails_again_only_when_it_is_back():
 
 def test_a_zone_goes_down_at_once_and_whole():
     found = ZoneFailures(mtbf="1d", repair="30m", repair_shape=0).draw(targets(), WEEK, rng())
-    found = together([found])
+    found = combine_faults([found])
     assert len(found.start_ns)
     for start in np.unique(found.start_ns):
         hit = found.node_row[found.start_ns == start]
@@ -109,7 +109,7 @@ def test_racks_and_named_groups():
 
 def test_a_correlated_failure_takes_neighbours_along_and_nobody_else():
     fault = CorrelatedFailures(mtbf="100d", probability=0.5, lag="20s")
-    found = together([fault.draw(targets(600, racks=20), WEEK, rng())])
+    found = combine_faults([fault.draw(targets(600, racks=20), WEEK, rng())])
     firsts = found.start_ns[np.append(True, np.diff(found.start_ns) > 600 * SECOND_NS)]
     spells = np.searchsorted(firsts, found.start_ns, side="right")
     assert len(firsts) == pytest.approx(600 / 100 * 7, rel=0.4)
@@ -149,14 +149,14 @@ def test_listed_failures_are_those_of_the_list():
 
 
 def test_a_lost_heartbeat_is_lost_with_its_probability():
-    found = together([LostHeartbeats(probability=0.05).draw(targets(40), DAY, rng())])
+    found = combine_faults([LostHeartbeats(probability=0.05).draw(targets(40), DAY, rng())])
     beats = Heartbeats(np.zeros(40, dtype=np.int64), found, DAY)
     arrived = sum(len(beats.arrivals(row)) for row in range(40))
     assert arrived / (40 * 8640) == pytest.approx(0.95, abs=0.002)
 
 
 def test_a_late_heartbeat_arrives_within_its_delay():
-    found = together([LateHeartbeats(probability=0.1, delay=("2s", "4s")).draw(targets(4), DAY, rng())])
+    found = combine_faults([LateHeartbeats(probability=0.1, delay=("2s", "4s")).draw(targets(4), DAY, rng())])
     beats = Heartbeats(np.zeros(4, dtype=np.int64), found, DAY)
     offset = np.concatenate([beats.arrivals(row) % (10 * SECOND_NS) for row in range(4)])
     late = offset > 0
@@ -167,7 +167,7 @@ def test_a_late_heartbeat_arrives_within_its_delay():
 
 def test_a_spell_of_flapping_loses_heartbeats_and_lets_some_through():
     fault = FlappingHeartbeats(mtbf="6h", duration="20m", lost="60s", heard="30s")
-    found = together([fault.draw(targets(50), WEEK, rng())])
+    found = combine_faults([fault.draw(targets(50), WEEK, rng())])
     assert (found.effect == SILENT).all()
     # Two thirds of spells that take 20 of 380 minutes.
     lost = found.duration_ns.sum() / (50 * WEEK)
@@ -203,7 +203,7 @@ intervals = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 30), st.integer
 @given(intervals)
 def test_merged_intervals_cover_what_the_single_ones_cover(given_intervals):
     node, start, length = (np.array([row[c] for row in given_intervals], dtype=np.int64) for c in range(3))
-    found = merged(node, start, start + length)
+    found = merge_intervals(node, start, start + length)
     covered = {(n, t) for n, s, d in given_intervals for t in range(s, s + d)}
     again = [(n, t) for n, s, e in zip(*(column.tolist() for column in found), strict=True) for t in range(s, e)]
     assert sorted(again) == sorted(covered)
@@ -233,7 +233,7 @@ def schedules(draw):
     # Some nodes join later, among faults that were theirs before.
     joined = [draw(st.integers(-1, 900)) * draw(st.booleans()) for _ in range(3)]
     joined_ns = np.array([s * SECOND_NS if s > 0 else -1 for s in joined], dtype=np.int64)
-    return Heartbeats(phase, together(rows), 2000 * SECOND_NS, joined_ns=draw(st.sampled_from([joined_ns, None])))
+    return Heartbeats(phase, combine_faults(rows), 2000 * SECOND_NS, joined_ns=draw(st.sampled_from([joined_ns, None])))
 
 
 DETECTORS = [
@@ -246,7 +246,7 @@ DETECTORS = [
 
 @given(schedules(), st.sampled_from(DETECTORS))
 def test_looking_near_faults_finds_what_looking_everywhere_finds(beats, detector):
-    near, everywhere = beats.suspicions(detector), beats.suspicions(detector, everywhere=True)
+    near, everywhere = beats.suspicions(detector), beats.suspicions(detector, exhaustive=True)
     assert [column.tolist() for column in near] == [column.tolist() for column in everywhere]
 
 
@@ -299,7 +299,7 @@ def test_a_healthy_node_is_not_looked_at():
             return arrivals_ns + 40 * SECOND_NS
 
     fault = fault_times(np.array([DAY]), DOWN, np.array([3]), np.array([HOUR]))
-    beats = Heartbeats(np.zeros(5000, dtype=np.int64), together([fault]), WEEK)
+    beats = Heartbeats(np.zeros(5000, dtype=np.int64), combine_faults([fault]), WEEK)
     found = beats.suspicions(Counting())
     # 302 million heartbeats in this week.
     assert sum(asked) < 1000
@@ -311,7 +311,7 @@ def test_a_healthy_node_is_not_looked_at():
 def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
     at = np.arange(1000, dtype=np.int64) * 1_234_567_891 + DAY
     fault = fault_times(at, DOWN, np.arange(1000), np.full(1000, HOUR))
-    beats = Heartbeats.drawn(1000, together([fault]), 2 * DAY, rng())
+    beats = Heartbeats.with_random_phases(1000, combine_faults([fault]), 2 * DAY, rng())
     delay = (beats.suspicions(LeaseMonitor(40 * SECOND_NS)).start_ns - at) / SECOND_NS
     # Seen at a look, so 45 s after that look is the first that is later than it by more than 40 s; the
     # last heartbeat came up to 10 s before the end, and up to 5 s before the look.

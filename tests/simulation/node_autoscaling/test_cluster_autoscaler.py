@@ -13,16 +13,16 @@ import pytest
 import k8slab
 from k8slab.analysis.node_autoscaling.node_frames import _mean_count
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as Loop
-from k8slab.application.node_autoscaling.scale_down import ScaleDown
+from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
-from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Skipped
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import (
     ClusterAutoscaler,
     DaemonSet,
@@ -367,14 +367,14 @@ def test_a_node_that_does_not_come_in_time_is_given_up():
 
 def test_backoff_doubles_and_is_forgotten():
     backoff = GroupBackoff()
-    assert backoff.failed("g", 0) == 300 * S
-    assert [backoff.holds("g", at * S) for at in (0, 300, 301)] == [True, True, False]
-    assert backoff.failed("g", 301 * S) == 901 * S
-    assert backoff.failed("g", 3000 * S) == 4200 * S
-    assert backoff.failed("g", 9000 * S) == 10_800 * S
-    assert backoff.failed("g", 30_000 * S) == 30_300 * S
-    backoff.succeeded("g")
-    assert not backoff.holds("g", 30_001 * S)
+    assert backoff.record_failure("g", 0) == 300 * S
+    assert [backoff.is_backed_off("g", at * S) for at in (0, 300, 301)] == [True, True, False]
+    assert backoff.record_failure("g", 301 * S) == 901 * S
+    assert backoff.record_failure("g", 3000 * S) == 4200 * S
+    assert backoff.record_failure("g", 9000 * S) == 10_800 * S
+    assert backoff.record_failure("g", 30_000 * S) == 30_300 * S
+    backoff.record_success("g")
+    assert not backoff.is_backed_off("g", 30_001 * S)
     with pytest.raises(InputError, match="a back-off from 0"):
         GroupBackoff(0)
 
@@ -441,7 +441,7 @@ def test_no_scan_is_left_out_where_agents_do_not_count(monkeypatch):
     ]
     options = {"evict_bare_pods": True, "ignore_daemonsets_utilization": True}
     found = steps(simulated(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
-    monkeypatch.setattr(Calendar, "_leaps", lambda *_: False)
+    monkeypatch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
     assert found == steps(simulated(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
     assert len(found) > 10
 
@@ -627,9 +627,9 @@ def test_no_node_boots_sooner_than_the_cloud_foretold():
     kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
     groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
     scalers = [ClusterAutoscaler(groups=groups)]
-    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._world(200 * S)
+    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._build_world(200 * S)
     cloud = world.parts["cloud"]
-    foretold = cloud.soonest_boots()[:100].tolist()
+    foretold = cloud.min_boot_times()[:100].tolist()
     leases = [cloud.launch(group, 100, 0) for group in (0, 1)]
     world.calendar.run_until(200 * S)
     assert foretold == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
@@ -662,7 +662,7 @@ def test_nodes_join_in_stretches_as_they_would_have_one_by_one(monkeypatch, ever
     later : whether the autoscaler may find out afterwards which nodes nobody needed; else none may be idle
     """
     if not later:
-        monkeypatch.setattr(ScaleDown, "may_look_later", False)
+        monkeypatch.setattr(ScaleDownPlanner, "can_defer", False)
     kinds = [
         InstanceType(name=f"x{cpu}", resources={"cpu": cpu, "memory": "16Gi"}, price_per_hour=cpu, boot=Uniform(1, 60))
         for cpu in (4, 6)
@@ -682,7 +682,7 @@ def test_nodes_join_in_stretches_as_they_would_have_one_by_one(monkeypatch, ever
     monkeypatch.setattr(Loop, "_scan", lambda loop, now_ns: joined.update(scans=1) or scan(loop, now_ns))
     for leaps in (True, False):
         if not leaps:
-            monkeypatch.setattr(Calendar, "_leaps", lambda *_: False)
+            monkeypatch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
         run = simulated(groups, stream, until="90m", evict_bare_pods=True, seed=3, unneeded_time="2m")
         world = run._world
         columns = {name: column.tolist() for name, column in world.state.journal.columns().items()}
@@ -853,7 +853,7 @@ def test_a_scenario_file_may_have_one():
         "scale_down_unready_enabled": False, "ignore_daemonsets_utilization": True,
         "ignore_mirror_pods_utilization": True,
     }  # fmt: skip
-    scenario = scenario_of(
+    scenario = build_scenario(
         {
             "cluster": {"groups": groups},
             "deployment": [{"name": "app", "requests": {"cpu": "1", "memory": "1Gi"}, "replicas": 9}],
@@ -862,15 +862,15 @@ def test_a_scenario_file_may_have_one():
         }
     )
     rules = scenario.simulation.autoscalers[0].config().rules
-    assert (rules.unready_enabled, rules.skipped) == (False, Skipped(daemon_sets=True, mirrors=True))
+    assert (rules.unready_enabled, rules.ignored) == (False, IgnoredPods(daemon_sets=True, mirrors=True))
     run = scenario.simulation.run(scenario.until)
     assert run.metrics["nodes_launched"][0] == 2
     alone = {"deployment": [{"name": "app", "requests": {"cpu": "1", "memory": "1Gi"}}]}
-    started = scenario_of({**alone, "autoscaler": [{"kind": "cluster", "groups": groups}]}).simulation.cluster
+    started = build_scenario({**alone, "autoscaler": [{"kind": "cluster", "groups": groups}]}).simulation.cluster
     assert started.names.to_array().tolist() == ["web-0"]
-    assert len(scenario_of({**alone, "autoscaler": [{"kind": "karpenter"}]}).simulation.cluster) == 0
+    assert len(build_scenario({**alone, "autoscaler": [{"kind": "karpenter"}]}).simulation.cluster) == 0
     with pytest.raises(InputError, match=r"unknown expander 'cheapest'"):
-        scenario_of(
+        build_scenario(
             {
                 "cluster": {"groups": groups},
                 "deployment": [{"name": "app", "requests": {"cpu": "1", "memory": "1Gi"}}],

@@ -10,14 +10,14 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 import k8slab
-from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import (
     DaemonSet,
     Deployment,
@@ -530,7 +530,7 @@ def test_preferences_launch_nodes_and_keep_them():
 @pytest.mark.parametrize("seed", range(2))
 def test_plug_in_by_plug_in_plans_what_the_kernels_plan(monkeypatch, seed):
     quick = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
-    monkeypatch.setattr(Fits, "any_relational", lambda self, classes: True)
+    monkeypatch.setattr(FeasibilityCache, "any_relational", lambda self, classes: True)
     slow = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
     assert len(decided(quick, "method")) > 1
     assert quick.frames.node_scaling.equals(slow.frames.node_scaling)
@@ -585,7 +585,7 @@ def counted(patch, *, leaps):
     steps, step = [], Calendar.step
     patch.setattr(Calendar, "step", lambda self: steps.append(1) or step(self))
     if not leaps:
-        patch.setattr(Calendar, "_leaps", lambda *_: False)
+        patch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
     return steps
 
 
@@ -690,9 +690,9 @@ def test_a_scenario_file_may_have_one():
         "until": "10m",
     }
     with pytest.raises(InputError, match="unknown key 'consolidation'"):
-        scenario_of(table)
+        build_scenario(table)
     del table["autoscaler"][0]["consolidation"]
-    scenario = scenario_of(table)
+    scenario = build_scenario(table)
     run = scenario.simulation.run(scenario.until)
     assert run.metrics["nodes_launched"][0] == 1
     assert run.metrics["pods_never_placed"][0] == 0

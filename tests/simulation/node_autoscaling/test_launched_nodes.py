@@ -4,7 +4,7 @@ import pytest
 
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputWarning
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import InstanceCatalogue
 
 TYPES = ["general-2", "general-4", "general-8"]
@@ -19,7 +19,7 @@ def run(kind, *, labels=None, spec=None, cpu="1", **tables):
     }
     web = {"name": "web", "requests": {"cpu": cpu, "memory": "1Gi"}, "spec": spec or {}}
     settings = {"deployment": [web], "autoscaler": [{"kind": kind, **options[kind]}], **tables}
-    return scenario_of(settings).simulation.run("10m")
+    return build_scenario(settings).simulation.run("10m")
 
 
 def outcome(result):

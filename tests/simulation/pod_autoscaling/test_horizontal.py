@@ -12,7 +12,7 @@ import k8slab
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation.pod_autoscaling.horizontal import (
     AutoscalerFlags,
     HorizontalAutoscaler,
@@ -250,7 +250,7 @@ def test_a_scenario_has_autoscalers():
             }
         ],
     }  # fmt: skip
-    (autoscaler,) = scenario_of(table).simulation.autoscalers
+    (autoscaler,) = build_scenario(table).simulation.autoscalers
     assert autoscaler == HorizontalAutoscaler(
         "web", 2, 8,
         [Metric(utilization=50), Metric(kind="External", name="queue", average="30", source=Series(60, swing=0.5))],
@@ -263,4 +263,4 @@ def test_a_scenario_has_autoscalers():
         ({"max_replica": 3}, "unknown key 'max_replica'; did you mean 'max_replicas'"),
     ):
         with pytest.raises(InputError, match=message):
-            scenario_of({**table, "autoscaler": [{**table["autoscaler"][0], **change}]})
+            build_scenario({**table, "autoscaler": [{**table["autoscaler"][0], **change}]})

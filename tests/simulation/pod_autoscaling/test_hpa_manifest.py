@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import HorizontalAutoscaler, Metric
 
 HALF = {"type": "Utilization", "averageUtilization": 50}
@@ -25,7 +25,7 @@ def custom(kind, total, target, selector=None, **fields):
 def simulation(**autoscaler):
     front = {"name": "front", "requests": {"cpu": "500m", "memory": "1Gi"}, "load": {"cpu": "1400m"}}
     hpa = {"kind": "horizontal", "scaleTargetRef": {"kind": "Deployment", "name": "front"}, **autoscaler}
-    return scenario_of({"cluster": {"nodes": 3}, "deployment": [front], "autoscaler": [hpa]}).simulation
+    return build_scenario({"cluster": {"nodes": 3}, "deployment": [front], "autoscaler": [hpa]}).simulation
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from k8slab.simulation.raft.elections import (
     wide_area,
 )
 from k8slab.simulation.raft.faults import MS, ClockModel, NetworkModel, Schedule
-from k8slab.simulation.raft.world import World
+from k8slab.simulation.raft.world import SimulatedCluster
 from tests.reference import naive
 from tests.support.distributions import chance_of
 
@@ -227,7 +227,7 @@ def object_elections(seeds, members, delay_ms, loss):
     network = NetworkModel((delay_ms[0] * MS, delay_ms[1] * MS), loss)
     for seed in seeds:
         schedule = Schedule(names, seed, network, clocks=ClockModel(tick_ns=5 * MS))
-        world = World(schedule, RaftConfig(election_ticks=30, heartbeat_ticks=10), watch=False)
+        world = SimulatedCluster(schedule, RaftConfig(election_ticks=30, heartbeat_ticks=10), check_invariants=False)
         while not world.leader:
             world.run_until(world.now + 100 * MS)
         yield next(change.at_ns for change in world.record.roles if change.role == "leader") / MS

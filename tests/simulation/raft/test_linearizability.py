@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from k8slab.errors import InputError
 from k8slab.simulation.raft.linearizability import Operation, check_linearizable, key_value_model, register_model
-from k8slab.simulation.raft.rng import Dice
+from k8slab.simulation.raft.rng import RandomStream
 
 
 def naive_linearizable(history, model=key_value_model):
@@ -74,7 +74,7 @@ def test_the_checker_agrees_with_trying_every_order_of_a_register(history):
 
 def good_history(seed, operations_=30):
     """Operations that were done one at a time, at a moment within each; some were not answered."""
-    dice = Dice(seed, "history")
+    dice = RandomStream(seed, "history")
     states, history, now = {"x": (), "y": ()}, [], 0
     for number in range(operations_):
         now += dice.between(1, 10)

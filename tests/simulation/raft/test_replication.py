@@ -11,7 +11,7 @@ from k8slab.domain.raft import RaftConfig
 from k8slab.errors import InputError
 from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, DiskModel, NetworkModel, Request, Schedule
 from k8slab.simulation.raft.replication import ReplicationSetup, log_cabin, run_replication
-from k8slab.simulation.raft.world import World
+from k8slab.simulation.raft.world import SimulatedCluster
 from tests.support.distributions import chance_of
 from tests.support.strategies import examples
 
@@ -58,12 +58,12 @@ def test_time_to_the_client_and_the_leaders_own_time_are_added():
 # -- against the object core -----------------------------------------------------
 
 
-class _Steady(World):
+class _Steady(SimulatedCluster):
     """The laboratory with clients that know who leads, as the model's do."""
 
-    def _ask(self, client, serial):
+    def _send_request(self, client, serial):
         client.server = self.leader
-        super()._ask(client, serial)
+        super()._send_request(client, serial)
 
 
 def object_latencies(seeds, setup, each=60):
@@ -79,7 +79,7 @@ def object_latencies(seeds, setup, each=60):
     for seed in seeds:
         clocks = ClockModel(tick_ns=round(setup.heartbeat * MS))
         schedule = Schedule(names, seed, network, disk, clocks, requests)
-        world = _Steady(schedule, RaftConfig(election_ticks=25, check_quorum=True, pre_vote=True), watch=False)
+        world = _Steady(schedule, RaftConfig(election_ticks=25, check_quorum=True, pre_vote=True), check_invariants=False)
         world.run_until(4 * SECOND)
         answers = [operation for operation in world.history if operation.returned is not None]
         yield from ((one.returned - one.invoked) / MS for one in answers[len(answers) // 2 :: 7])

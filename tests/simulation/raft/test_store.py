@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from k8slab import raft
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.runtime.scenario import scenario_of
+from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import Store
 from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.raft.store import StoreRun, commit_latencies
@@ -199,14 +199,14 @@ def test_a_scenario_may_have_a_store():
         "deployment": [{"name": "web", "replicas": 2, "requests": {"cpu": "1", "memory": "1Gi"}}],
         "store": {"members": 5, "fsync": ["2ms", "9ms"], "losses": [{"at": "1h", "duration": "5m"}]},
     }
-    store = scenario_of(table).simulation.store
+    store = build_scenario(table).simulation.store
     assert (store.members, store.ns_range("fsync"), store.loss(0)) == (
         5,
         (2 * MS, 9 * MS),
         (3600 * SECOND, 300 * SECOND, 1),
     )
     with pytest.raises(InputError, match=r"scenario, \[store\]: unknown key 'fsinc'; did you mean 'fsync'"):
-        scenario_of({**table, "store": {"fsinc": "1ms"}})
+        build_scenario({**table, "store": {"fsinc": "1ms"}})
 
 
 @pytest.mark.parametrize(

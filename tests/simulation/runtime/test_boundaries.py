@@ -172,5 +172,5 @@ def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(
     "part", [sim.StatefulSet("db", {}, replicas=40), sim.Job("job", {}, completions=40, durations=0)], ids=str
 )
 def test_sequential_pods_in_one_instant_are_not_an_endless_loop(part, monkeypatch):
-    monkeypatch.setattr(calendar, "ROUNDS", 10)
+    monkeypatch.setattr(calendar, "MAX_ROUNDS", 10)
     assert Simulation(dump(4, running=False), part).run("1s").metrics["pods_placed"][0] == 40

@@ -18,7 +18,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import StateConflict
-from k8slab.kernels.runtime.pod_events import batches
+from k8slab.kernels.runtime.pod_events import find_runs
 from k8slab.policies import policy
 from k8slab.simulation.distributions import Exponential
 from k8slab.simulation.health.faults import FlappingHeartbeats, NodeFailures, OomKills, PodCrashes, PodHangs
@@ -58,7 +58,7 @@ def test_a_stretch_is_the_same_as_step_by_step(rows, with_job, scale):
         parts.append(Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9 * scale))
     slow = lived(parts, 60 * scale, MostFree)
     fast = lived(parts, 60 * scale, MostFreePlayer)
-    assert slow.calendar.leaper is None
+    assert slow.calendar.fast_forwarder is None
     assert columns(fast.state) == columns(slow.state)
     assert fast.scheduler.attempts == slow.scheduler.attempts
     told = [{name: column.tolist() for name, column in one.sink.columns("events").items()} for one in (fast, slow)]
@@ -71,7 +71,7 @@ def test_long_quiet_times_are_lived_through_at_once():
     rows = [(a, b, 100, 0) for a, b in zip(at.tolist(), lasting.tolist(), strict=True)]
     steps: list[int] = []
     world = new_world(NODES, [trace(rows)], KUBE, 0, 10**6, MostFreePlayer)
-    world.calendar.run_until(10**6, each=steps.append)
+    world.calendar.run_until(10**6, on_step=steps.append)
     assert len(steps) < 20
     assert steps == sorted(steps)
     assert (world.state.pod_phase == 2).sum() > 450
@@ -115,8 +115,8 @@ def test_faults_break_into_stretches_at_the_same_instants(seed):
         build_health(world, faults, health)
         steps: list[int] = []
         if not leaps:
-            world.calendar.leaper = None
-        world.calendar.run_until(world.until_ns, each=steps.append)
+            world.calendar.fast_forwarder = None
+        world.calendar.run_until(world.until_ns, on_step=steps.append)
         world.state.check()
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}
         found.append((columns(world.state), tables))
@@ -140,8 +140,8 @@ def test_only_pods_that_take_devices_go_step_by_step(seed):
         world = new_world(nodes, parts, KUBE, seed, 7200 * SECOND_NS)
         steps: list[int] = []
         if not leaps:
-            world.calendar.leaper = None
-        world.calendar.run_until(world.until_ns, each=steps.append)
+            world.calendar.fast_forwarder = None
+        world.calendar.run_until(world.until_ns, on_step=steps.append)
         world.state.check()
         found.append((columns(world.state), world.state.node_devices.used.tolist(), world.scheduler.attempts))
         if leaps:
@@ -162,9 +162,9 @@ def test_only_pods_that_come_to_a_node_which_evicts_go_step_by_step():
     for leaps in (True, False):
         world = new_world(nodes, parts, KUBE, 0, 3600 * SECOND_NS)
         build_health(world)
-        world.calendar.leaper = world.calendar.leaper if leaps else None
+        world.calendar.fast_forwarder = world.calendar.fast_forwarder if leaps else None
         instants.append([])
-        world.calendar.run_until(world.until_ns, each=instants[-1].append)
+        world.calendar.run_until(world.until_ns, on_step=instants[-1].append)
         found.append(columns(world.state))
     assert found[0] == found[1]
     assert "taint mine" in world.sink.columns("healing")["reason"]
@@ -188,8 +188,8 @@ def test_autoscalers_that_look_ahead_live_as_they_would_have(seed, load):
         build_autoscalers([scaler], world)
         steps: list[int] = []
         if not leaps:
-            world.calendar.leaper = None
-        world.calendar.run_until(world.until_ns, each=steps.append)
+            world.calendar.fast_forwarder = None
+        world.calendar.run_until(world.until_ns, on_step=steps.append)
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}
         record = {k: v.tolist() for k, v in world.parts["scaling"][0].columns().items()}
         found.append((columns(world.state), repr(tables), repr(record)))
@@ -246,7 +246,7 @@ def test_neighbours_of_one_instant_and_kind_are_one_batch(told, in_order):
     told = sorted(told, key=lambda one: one[0]) if in_order else told
     at, kinds = np.array(told, dtype=np.int64).reshape(-1, 2).T.copy()
     firsts = np.empty_like(at)
-    count = batches(at, kinds.astype(np.int8), firsts)
+    count = find_runs(at, kinds.astype(np.int8), firsts)
     if at.tolist() != sorted(at) or -1 in kinds:
         assert count == -1
     else:

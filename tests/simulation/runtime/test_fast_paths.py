@@ -14,7 +14,7 @@ from k8slab import simulation as sim
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.domain.columns import Codes
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
 from k8slab.domain.health.probe_times import Probes
@@ -95,13 +95,13 @@ def mixture(seed: int) -> Simulation:
 
 def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     """Instant by instant; budgets, nodes' pods, zones and heartbeats are looked at anew whenever they might be."""
-    burden = DisruptedPods.burden
-    patch.setattr(DisruptedPods, "burden", lambda pods: setattr(pods, "_summed", None) or burden(pods))
+    burden = DisruptionClassifier.node_costs
+    patch.setattr(DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods))
     patch.setattr("k8slab.simulation.runtime.engine.Player", Placer)
-    patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._count(*asked).status)
-    patch.setattr(NodeLifecycleController, "_is_as_passed", lambda _: False)
+    patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._compute_status(*asked).status)
+    patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)
     patch.setattr(NodeLifecycleController, "heeds_node", lambda *_: True)
-    patch.setattr(Heartbeats, "go_unnoticed", lambda *_: False)
+    patch.setattr(Heartbeats, "cause_no_suspicion", lambda *_: False)
 
 
 def told(simulation: Simulation) -> dict[str, list[str]]:

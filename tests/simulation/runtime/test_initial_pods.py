@@ -10,7 +10,7 @@ import pytest
 from k8slab import Cluster, Simulation, backtest
 from k8slab.domain.columns import Names
 from k8slab.errors import InputError
-from k8slab.experiments.node_autoscaling.relocation import resettled
+from k8slab.experiments.node_autoscaling.relocation import relocate_workloads
 from k8slab.simulation import (
     ClusterAutoscaler,
     Deployment,
@@ -128,7 +128,7 @@ def test_what_ran_elsewhere_is_what_it_was():
     dumped = running(minAvailable=4)
     promised = dumped.bound.take([0], Names(["default/late"]))
     cluster = replace(dumped, nominated=promised, nominated_node=[0])
-    there, parts = resettled(cluster, cluster_of([GROUP]))
+    there, parts = relocate_workloads(cluster, cluster_of([GROUP]))
     assert there.objects == cluster.objects
     agents, web, late = parts
     assert (agents.namespace, agents.requests, agents.labels) == ("default", {"cpu": "1000m"}, {"app": "agent"})
@@ -137,8 +137,8 @@ def test_what_ran_elsewhere_is_what_it_was():
     assert list(late.names) == ["default/late"]
     # A daemon set of a few nodes is no matter of the others.
     few = replace(cluster, bound=cluster.bound.take([0, 4]), bound_node=[0, 0], nominated=None, nominated_node=[])
-    assert [len(part) for part in resettled(few, cluster_of([GROUP]))[1]] == [1]
-    assert resettled(cluster_of([GROUP]), there)[1] == ()
+    assert [len(part) for part in relocate_workloads(few, cluster_of([GROUP]))[1]] == [1]
+    assert relocate_workloads(cluster_of([GROUP]), there)[1] == ()
 
 
 def test_usage_that_no_pod_explains_cannot_move():

@@ -11,32 +11,32 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder
-from k8slab.application.node_autoscaling.karpenter.disruption import METHODS, Command, Disruption
+from k8slab.application.node_autoscaling.karpenter.disruption import METHODS, DisruptionCommand, DisruptionPlanner
 from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, Launcher
-from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
-from k8slab.application.node_autoscaling.karpenter.pools import Offerings, Pool
+from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
+from k8slab.application.node_autoscaling.karpenter.pools import Offerings, PoolConfig
 from k8slab.application.node_autoscaling.karpenter.provisioning import Provisioner
-from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
-from k8slab.application.node_autoscaling.karpenter.reporting import Teller
-from k8slab.application.node_autoscaling.karpenter.simulation import TrialScheduler
-from k8slab.application.node_autoscaling.karpenter.termination import Termination
+from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
+from k8slab.application.node_autoscaling.karpenter.reporting import DecisionRecorder
+from k8slab.application.node_autoscaling.karpenter.simulation import SchedulingSimulator
+from k8slab.application.node_autoscaling.karpenter.termination import NodeTerminator
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_autoscaling.karpenter.batching import IDLE_NS, MOST_NS, BatchWindow
-from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing
+from k8slab.domain.node_autoscaling.karpenter.batching import BATCH_IDLE_NS, BATCH_MAX_NS, BatchWindow
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.kernels.runtime.fast_forward_columns import NO_BATCHES, NO_ROUNDS, Batches, Rounds
+from k8slab.kernels.runtime.fast_forward_columns import NO_BATCH_WINDOW, NO_SCANS, BatchingWindow, ScanSchedule
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import filters_only
 from k8slab.units import counted
 
-STARTS: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday
+DEFAULT_START: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday
 
 
 @dataclass(frozen=True)
@@ -52,39 +52,39 @@ class KarpenterConfig:
     starts              : the UTC date at time 0
     """
 
-    idle_ns: int = IDLE_NS
-    most_ns: int = MOST_NS
+    idle_ns: int = BATCH_IDLE_NS
+    max_ns: int = BATCH_MAX_NS
     retry_ns: int = 10 * SECOND_NS
     poll_ns: int = 10 * SECOND_NS
     validation_ns: int = 15 * SECOND_NS
     registration_ns: int = REGISTRATION_NS
     spot_to_spot: bool = False
-    heeds_preferences: bool = True
-    starts: datetime = STARTS
+    respect_preferences: bool = True
+    starts: datetime = DEFAULT_START
 
 
 @dataclass(frozen=True, eq=False)
-class _Replacing:
+class _PendingReplacement:
     """A disruption command that waits for its replacement node."""
 
     number: int
-    command: Command
+    command: DisruptionCommand
     launched: LaunchedPort
 
 
 @dataclass
-class _Looking:
+class _DisruptionState:
     """The state of the disruption loop: its next scan, or a command that awaits validation."""
 
     next_ns: int
-    command: Command | None = None
+    command: DisruptionCommand | None = None
     method: int = 0
     # The state version and upcoming node count of the last scan that found no command. While both are unchanged, that
     # result holds until `until_ns`.
-    fruitless: tuple[int, int] = (-1, 0)
+    no_op_key: tuple[int, int] = (-1, 0)
     until_ns: int = 0
-    numbers: int = 0
-    replacing: list[_Replacing] = field(default_factory=list)
+    command_count: int = 0
+    replacing: list[_PendingReplacement] = field(default_factory=list)
 
 
 class Karpenter:
@@ -110,10 +110,10 @@ class Karpenter:
         sink: EventSinkPort,
         policy: Policy,
         *,
-        waiting: Callable[[], Ints],
-        pools: Sequence[Pool],
+        unschedulable: Callable[[], Ints],
+        pools: Sequence[PoolConfig],
         pool_of: Sequence[int],
-        pods: DisruptedPods,
+        pods: DisruptionClassifier,
         evictor: Evictor,
         budgets: DisruptionBudgets,
         config: KarpenterConfig | None = None,
@@ -123,61 +123,61 @@ class Karpenter:
         self._config = config = config if config is not None else KarpenterConfig()
         self._state = state
         self._provider = provider
-        self._waiting = waiting
+        self._unschedulable = unschedulable
         self._pools = tuple(pools)
         self._pods = pods
         self._budgets = budgets
-        tries = filters_only(policy, scoring=False)
-        offerings = Offerings.of(provider, pool_of)
+        trial_policy = filters_only(policy, scoring=False)
+        offerings = Offerings.from_provider(provider, pool_of)
         templates = [group.template for group in provider.groups]
-        relaxing = Relaxing.of([template.taints for template in templates], wishes=config.heeds_preferences)
-        self._fits = Fits(tries, state, templates, provider.group_of, relaxing=relaxing)
-        self._termination = Termination(state, provider, evictor, pods)
+        relaxation = RelaxationPolicy.from_taints([template.taints for template in templates], preferences=config.respect_preferences)
+        self._feasibility = FeasibilityCache(trial_policy, state, templates, provider.group_of, relaxation=relaxation)
+        self._termination = NodeTerminator(state, provider, evictor, pods)
         marked = self._termination.marked
-        self._fleet = fleet = Fleet(state, provider, self._fits)
-        self._trials = trials = TrialScheduler(state, provider, fleet, self._fits, pools, offerings, marked, tries)
+        self._node_index = node_index = SortedNodeIndex(state, provider, self._feasibility)
+        self._simulator = simulator = SchedulingSimulator(state, provider, node_index, self._feasibility, pools, offerings, marked, trial_policy)
         self._finder = CandidateFinder(state, provider, pods, budgets, pools, offerings, marked, config.starts)
-        reasons = Reasons()
-        self._disruption = Disruption(
-            trials, self._finder, pods, provider, pools, offerings, self._unplaced, reasons,
+        reasons = KeepReasons()
+        self._disruption = DisruptionPlanner(
+            simulator, self._finder, pods, provider, pools, offerings, self._unplaced, reasons,
             spot_to_spot=config.spot_to_spot,
         )
-        self._launcher = Launcher(fleet, provider, offerings, config.registration_ns)
-        self._teller = Teller(name, state, sink, provider, offerings, reasons)
+        self._launcher = Launcher(node_index, provider, offerings, config.registration_ns)
+        self._recorder = DecisionRecorder(name, state, sink, provider, offerings, reasons)
         self._provisioner = Provisioner(
-            state, provider, trials, self._launcher, self._finder, self._teller, offerings, config.most_ns
+            state, provider, simulator, self._launcher, self._finder, self._recorder, offerings, config.max_ns
         )
-        self._window = BatchWindow(config.idle_ns, config.most_ns)
-        self._batches = NO_BATCHES
-        self._known: Ints = np.zeros(0, dtype=np.int64)
-        self._new = False
+        self._window = BatchWindow(config.idle_ns, config.max_ns)
+        self._batches = NO_BATCH_WINDOW
+        self._known_pending: Ints = np.zeros(0, dtype=np.int64)
+        self._has_new_pods = False
         # Whether nodes marked for deletion had pods to reschedule at the last batch.
-        self._holding = False
-        self._looking = _Looking(config.poll_ns)
-        self._seen = state.version
+        self._has_draining_pods = False
+        self._loop = _DisruptionState(config.poll_ns)
+        self._version = state.version
 
     # -- controller interface -----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        self._look_who_waits()
-        if self._new or any(self._is_settled(one) for one in self._looking.replacing):
+        self._check_pending()
+        if self._has_new_pods or any(self._is_settled(replacement) for replacement in self._loop.replacing):
             return now_ns
-        times = [self._looking.next_ns, self._again_ns(), self._window.closes_ns, self._termination.next_ns()]
+        times = [self._loop.next_ns, self._next_retry_ns(), self._window.closes_ns, self._termination.next_ns()]
         return min(at_ns for at_ns in times if at_ns is not None)
 
-    def _again_ns(self) -> int:
+    def _next_retry_ns(self) -> int:
         """Return when to open a batch even if no new pod arrives.
 
         The batch retries pods that are pending or on draining nodes, and extends the nomination of their nodes.
         """
-        return self._window.last_ns + self._config.retry_ns if len(self._known) or self._holding else NEVER
+        return self._window.last_ns + self._config.retry_ns if len(self._known_pending) or self._has_draining_pods else NEVER
 
     @property
     def heeds_nodes(self) -> bool:
         """Whether to watch nodes. A replaced node is drained as soon as its replacement joins."""
-        return bool(self._looking.replacing)
+        return bool(self._loop.replacing)
 
-    def rounds(self, now_ns: int) -> Rounds | None:
+    def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
         """Return the batch timing for a fast-forward interval, or None if work is due now.
 
         Until the interval ends, only pending pods affect this controller.
@@ -188,142 +188,142 @@ class Karpenter:
         config, window = self._config, self._window
         opened_ns = -1 if window.opened_ns is None else window.opened_ns
         times = np.array([opened_ns, window.last_ns], dtype=np.int64)
-        self._batches = Batches(config.idle_ns, config.most_ns, config.retry_ns, times)
+        self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
         ends = (
-            self._looking.next_ns, self._termination.next_ns() or NEVER,
-            self._provider.gives_up_ns(config.registration_ns), self._again_ns() if self._holding else NEVER,
+            self._loop.next_ns, self._termination.next_ns() or NEVER,
+            self._provider.next_failure_ns(config.registration_ns), self._next_retry_ns() if self._has_draining_pods else NEVER,
         )  # fmt: skip
         next_ns = NEVER if due_ns is None else due_ns
-        return Rounds(next_ns, 0, min(ends), NO_ROUNDS.most, NO_ROUNDS.shared, self._batches)
+        return ScanSchedule(next_ns, 0, min(ends), NO_SCANS.threshold, NO_SCANS.resources, self._batches)
 
-    def skip_rounds(self, before_ns: int) -> None:
+    def skip_scans(self, before_ns: int) -> None:
         """Update the batch window as if each pod that became unschedulable had triggered the controller."""
         opened_ns, last_ns = self._batches.times.tolist()
         if last_ns > self._window.last_ns:
             self._window.trigger(opened_ns)
             self._window.trigger(last_ns)
-        self._known = self._waiting()
+        self._known_pending = self._unschedulable()
 
     def run_once(self, now_ns: int) -> None:
-        done = self._state.record(self._seen)
-        self._seen = self._state.version
-        self._fits.heed(done)
-        self._fleet.heeded = self._seen
-        self._finder.heed(done)
-        self._look_who_waits()
-        if self._new or self._again_ns() <= now_ns:
+        record = self._state.record(self._version)
+        self._version = self._state.version
+        self._feasibility.apply_events(record)
+        self._node_index.feasibility_version = self._version
+        self._finder.apply_events(record)
+        self._check_pending()
+        if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
         self._proceed(now_ns)
         closes_ns = self._window.closes_ns
         if closes_ns is not None and closes_ns <= now_ns:
             self._window.close()
-            waiting, leaving = self._unplaced(now_ns)
-            self._holding = bool(len(leaving))
-            self._provisioner.provision(waiting, leaving, now_ns)
-        if self._looking.next_ns <= now_ns:
+            unschedulable, draining = self._unplaced(now_ns)
+            self._has_draining_pods = bool(len(draining))
+            self._provisioner.provision(unschedulable, draining, now_ns)
+        if self._loop.next_ns <= now_ns:
             self._disrupt(now_ns)
 
-    def _look_who_waits(self) -> None:
-        rows = self._waiting()
-        if rows is not self._known:
-            self._new = self._new or not {*self._known.tolist()}.issuperset(rows.tolist())
-            self._known = rows
+    def _check_pending(self) -> None:
+        rows = self._unschedulable()
+        if rows is not self._known_pending:
+            self._has_new_pods = self._has_new_pods or not {*self._known_pending.tolist()}.issuperset(rows.tolist())
+            self._known_pending = rows
 
     def _trigger(self, now_ns: int) -> None:
         self._window.trigger(now_ns)
-        self._new = False
+        self._has_new_pods = False
 
     def _unplaced(self, now_ns: int) -> tuple[Ints, Ints]:
         """Return the pending pods, and the pods on marked nodes that no disruption budget blocks forever."""
-        rows, _ = self._pods.movers(self._termination.marked().nonzero()[0])
-        return self._waiting(), rows[~self._budgets.holds_for_good(rows, now_ns)]
+        rows, _ = self._pods.reschedulable_pods(self._termination.marked().nonzero()[0])
+        return self._unschedulable(), rows[~self._budgets.never_evictable(rows, now_ns)]
 
     # -- node replacement and termination ------------------------------------------------------
 
-    def _is_settled(self, one: _Replacing) -> bool:
-        return one.launched.node_row >= 0 or one.launched.ended_ns != NEVER
+    def _is_settled(self, replacement: _PendingReplacement) -> bool:
+        return replacement.launched.node_row >= 0 or replacement.launched.ended_ns != NEVER
 
     def _proceed(self, now_ns: int) -> None:
-        for group in self._launcher.give_up_late(now_ns).tolist():
-            self._teller.late(group, now_ns)
-        settled = [one for one in self._looking.replacing if self._is_settled(one)]
-        self._looking.replacing = [one for one in self._looking.replacing if not self._is_settled(one)]
-        for one in settled:
-            if one.launched.node_row >= 0:
-                self._begin(one.command, now_ns)
+        for group in self._launcher.abandon_timed_out(now_ns).tolist():
+            self._recorder.timed_out(group, now_ns)
+        settled = [replacement for replacement in self._loop.replacing if self._is_settled(replacement)]
+        self._loop.replacing = [replacement for replacement in self._loop.replacing if not self._is_settled(replacement)]
+        for replacement in settled:
+            if replacement.launched.node_row >= 0:
+                self._start_draining(replacement.command, now_ns)
             else:
-                self._undo(one.number, one.command, "its replacement hasn't come in time", now_ns)
+                self._roll_back(replacement.number, replacement.command, "its replacement hasn't come in time", now_ns)
         for node, reason in self._termination.proceed(now_ns):
-            self._teller.removed(node, reason, now_ns)
+            self._recorder.removed(node, reason, now_ns)
 
-    def _begin(self, command: Command, now_ns: int) -> None:
+    def _start_draining(self, command: DisruptionCommand, now_ns: int) -> None:
         for node, pool in zip(command.nodes.rows.tolist(), command.nodes.pool.tolist(), strict=True):
             self._termination.begin(node, command.reason, now_ns, self._pools[pool].grace_ns)
         self._trigger(now_ns)
 
-    def _undo(self, number: int, command: Command, why: str, now_ns: int) -> None:
+    def _roll_back(self, number: int, command: DisruptionCommand, detail: str, now_ns: int) -> None:
         for node in command.nodes.rows.tolist():
             self._termination.unmark(node)
-        self._teller.command(number, command, "failed", why, now_ns)
+        self._recorder.command(number, command, "failed", detail, now_ns)
 
     # -- disruption ----------------------------------------------------------------------------
 
     def _disrupt(self, now_ns: int) -> None:
         self._expire(now_ns)
-        looking = self._looking
-        if looking.command is not None:
-            command, looking.command = looking.command, None
-            held = self._disruption.still_holds(command, self._launcher.usable(now_ns), now_ns)
-            if held is None:
-                self._teller.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
+        loop = self._loop
+        if loop.command is not None:
+            command, loop.command = loop.command, None
+            validated = self._disruption.validate(command, self._launcher.usable(now_ns), now_ns)
+            if validated is None:
+                self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
             # As upstream: restart from the first method after executing a command, else try the next method.
-            looking.method = 0 if held is not None and self._execute(held, now_ns) else looking.method + 1
-        looking.command = self._next_command(now_ns)
-        wait_ns = self._config.poll_ns if looking.command is None else self._config.validation_ns
-        looking.next_ns = now_ns + wait_ns
+            loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
+        loop.command = self._next_command(now_ns)
+        wait_ns = self._config.poll_ns if loop.command is None else self._config.validation_ns
+        loop.next_ns = now_ns + wait_ns
 
-    def _next_command(self, now_ns: int) -> Command | None:
+    def _next_command(self, now_ns: int) -> DisruptionCommand | None:
         """Return the first command that a disruption method proposes, starting at the current method."""
-        looking = self._looking
+        loop = self._loop
         key = (self._state.version, int(self._provider.upcoming().sum()))
-        if key == looking.fruitless and now_ns < looking.until_ns:
+        if key == loop.no_op_key and now_ns < loop.until_ns:
             return None
         usable = self._launcher.usable(now_ns)
-        found = self._disruption.look(now_ns)
-        first, looking.method = looking.method, 0
+        candidates = self._disruption.find_candidates(now_ns)
+        first, loop.method = loop.method, 0
         for number in range(first, len(METHODS)):
-            command = self._disruption.propose(METHODS[number], found, usable, now_ns)
+            command = self._disruption.propose(METHODS[number], candidates, usable, now_ns)
             if command is not None:
-                looking.method = number
+                loop.method = number
                 return command
-        self._teller.kept(found, now_ns)
+        self._recorder.kept(candidates, now_ns)
         if not first:
-            looking.fruitless = key
-            looking.until_ns = min(self._finder.changes_ns, self._launcher.changes_ns(now_ns))
+            loop.no_op_key = key
+            loop.until_ns = min(self._finder.next_change_ns, self._launcher.next_change_ns(now_ns))
         return None
 
-    def _execute(self, command: Command, now_ns: int) -> bool:
+    def _execute(self, command: DisruptionCommand, now_ns: int) -> bool:
         """Mark the nodes, and drain them once any replacement has joined. Return False if its launch fails."""
-        self._looking.numbers += 1
-        number = self._looking.numbers
-        if command.options is not None and self._trials.is_over_limits(command.options):
-            self._teller.command(number, command, "failed", "the pool has more than its limits allow already", now_ns)
+        self._loop.command_count += 1
+        number = self._loop.command_count
+        if command.options is not None and self._simulator.is_over_limits(command.options):
+            self._recorder.command(number, command, "failed", "the pool has more than its limits allow already", now_ns)
             return False
         for node in command.nodes.rows.tolist():
             self._termination.mark(node)
         if command.options is None:
-            self._teller.command(number, command, "delete", "", now_ns)
-            self._begin(command, now_ns)
+            self._recorder.command(number, command, "delete", "", now_ns)
+            self._start_draining(command, now_ns)
             return True
-        option, launched, refused = self._launcher.launch(command.options, now_ns)
-        self._teller.refused(refused, now_ns)
+        option, launched, rejected = self._launcher.launch(command.options, now_ns)
+        self._recorder.rejected(rejected, now_ns)
         if launched is None:
-            self._undo(number, command, "none of its replacements can be had now", now_ns)
+            self._roll_back(number, command, "none of its replacements can be had now", now_ns)
             return False
-        self._teller.command(number, command, "replace", "", now_ns)
+        self._recorder.command(number, command, "replace", "", now_ns)
         replaced = counted(len(command.nodes.rows), "node")
-        self._teller.launched(option, int(command.nodes.movers.sum()), f"replaces {replaced}", now_ns)
-        self._looking.replacing.append(_Replacing(number, command, launched))
+        self._recorder.launched(option, int(command.nodes.pod_counts.sum()), f"replaces {replaced}", now_ns)
+        self._loop.replacing.append(_PendingReplacement(number, command, launched))
         self._trigger(now_ns)
         return True
 
@@ -332,11 +332,11 @@ class Karpenter:
         spans = [pool.expire_after_ns for pool in self._pools]
         if min(spans) == NEVER:
             return
-        old = self._finder.older_than(np.array(spans, dtype=np.int64), now_ns)
-        if not len(old.rows):
+        expired = self._finder.older_than(np.array(spans, dtype=np.int64), now_ns)
+        if not len(expired.rows):
             return
-        self._looking.numbers += 1
-        for node, pool in zip(old.rows.tolist(), old.pool.tolist(), strict=True):
+        self._loop.command_count += 1
+        for node, pool in zip(expired.rows.tolist(), expired.pool.tolist(), strict=True):
             self._termination.begin(node, "Expired", now_ns, self._pools[pool].grace_ns)
-        self._teller.expired(self._looking.numbers, old, now_ns)
+        self._recorder.expired(self._loop.command_count, expired, now_ns)
         self._trigger(now_ns)

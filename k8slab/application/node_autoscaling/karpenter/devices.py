@@ -13,12 +13,12 @@ import numpy as np
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
-from k8slab.policies.filtering import Filtering
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import Decision, Filter
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 
-class TrialDevices:
+class SimulatedDevices:
     """Applies GPU filters to existing nodes, launching nodes and node claims. Without filters, every pod fits."""
 
     def __init__(
@@ -29,8 +29,8 @@ class TrialDevices:
         self._instance_types = instance_types
         self._pods = pods
         self._all_nodes = np.ones(len(nodes) + len(launching), dtype=np.bool_)
-        self._nodes = Snapshot(with_templates(nodes, launching), pods, filters) if filters else None
-        self._claims: dict[int, Snapshot] = {}
+        self._nodes = SchedulingSnapshot(with_templates(nodes, launching), pods, filters) if filters else None
+        self._claims: dict[int, SchedulingSnapshot] = {}
 
     def fit_nodes(self, pod: int) -> Mask:
         """Return which existing and launching nodes have devices for a pod."""
@@ -50,10 +50,10 @@ class TrialDevices:
         for option in np.flatnonzero(options).tolist() if self._filters else ():
             self._claim(claim).assume(pod, option)
 
-    def _claim(self, claim: int) -> Snapshot:
+    def _claim(self, claim: int) -> SchedulingSnapshot:
         if claim not in self._claims:
-            self._claims[claim] = Snapshot(self._instance_types, self._pods, self._filters)
+            self._claims[claim] = SchedulingSnapshot(self._instance_types, self._pods, self._filters)
         return self._claims[claim]
 
-    def _feasible(self, snapshot: Snapshot, pod: int) -> Mask:
-        return Filtering.of(self._filters, Decision.on(snapshot, pod)).feasible
+    def _feasible(self, snapshot: SchedulingSnapshot, pod: int) -> Mask:
+        return FilterResult.compute(self._filters, Decision.on(snapshot, pod)).feasible

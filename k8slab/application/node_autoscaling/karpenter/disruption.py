@@ -12,48 +12,48 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
-from k8slab.application.node_autoscaling.karpenter.pools import BALANCED, Offerings, Pool
-from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
+from k8slab.application.node_autoscaling.karpenter.pools import BALANCED, Offerings, PoolConfig
+from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.application.node_autoscaling.karpenter.simulation import (
-    LEAVING,
+    DRAINING,
     MOVING,
-    NO_ROOM,
-    NOT_YET,
+    MULTIPLE_CLAIMS,
+    NEEDS_UPCOMING,
+    NO_CAPACITY,
     PENDING,
-    TOO_DEAR,
-    TOO_MANY,
-    Moves,
-    Scene,
-    Trial,
-    TrialScheduler,
+    TOO_EXPENSIVE,
+    SchedulingSimulator,
+    SimulationInput,
+    SimulationResult,
+    SingleNodeSearch,
 )
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.node_autoscaling.karpenter.consolidation import (
-    MOST_NODES,
+    MAX_CONSOLIDATION_NODES,
     candidate_order,
     cheaper_options,
-    interleaved,
+    interleave_pools,
     largest_prefix,
     spot_options,
     within_budgets,
 )
-from k8slab.domain.node_autoscaling.karpenter.disruption_cost import Move, approves, balanced_score
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
 
 EMPTINESS, MULTI, SINGLE = METHODS = ("emptiness", "multi-node consolidation", "single-node consolidation")
-REASON: Final = {EMPTINESS: "Empty", MULTI: "Underutilized", SINGLE: "Underutilized"}
-_WHY: Final = {
-    NO_ROOM: "not all pods would find a node",
-    TOO_MANY: "can't be removed without launching more than one node",
-    NOT_YET: "its pods would need a node that isn't there yet",
-    TOO_DEAR: "can't be replaced with a cheaper node",
+METHOD_REASONS: Final = {EMPTINESS: "Empty", MULTI: "Underutilized", SINGLE: "Underutilized"}
+_KEEP_REASONS: Final = {
+    NO_CAPACITY: "not all pods would find a node",
+    MULTIPLE_CLAIMS: "can't be removed without launching more than one node",
+    NEEDS_UPCOMING: "its pods would need a node that isn't there yet",
+    TOO_EXPENSIVE: "can't be replaced with a cheaper node",
 }
-_BUDGET: Final = "the pool's disruption budget allows none now"
+_BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 
 
 @dataclass(frozen=True, eq=False)
-class Command:
+class DisruptionCommand:
     """A disruption command: the nodes to delete, and their replacement.
 
     savings : reduction of the hourly price if the cheapest option is launched
@@ -70,10 +70,10 @@ class Command:
     @property
     def reason(self) -> str:
         """The disruption reason that budgets and events use."""
-        return REASON[self.method]
+        return METHOD_REASONS[self.method]
 
 
-class Disruption:
+class DisruptionPlanner:
     """Proposes and validates disruption commands.
 
     unplaced : takes a time, and returns the pending pods and the pods on nodes that are marked for deletion
@@ -81,18 +81,18 @@ class Disruption:
 
     def __init__(
         self,
-        trials: TrialScheduler,
+        simulator: SchedulingSimulator,
         finder: CandidateFinder,
-        pods: DisruptedPods,
+        pods: DisruptionClassifier,
         provider: NodeProviderPort,
-        pools: Sequence[Pool],
+        pools: Sequence[PoolConfig],
         offerings: Offerings,
         unplaced: Callable[[int], tuple[Ints, Ints]],
-        reasons: Reasons,
+        reasons: KeepReasons,
         *,
         spot_to_spot: bool = False,
     ) -> None:
-        self._trials = trials
+        self._simulator = simulator
         self._finder = finder
         self._pods = pods
         self._provider = provider
@@ -101,42 +101,42 @@ class Disruption:
         self._unplaced = unplaced
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
-        self._looked_ns = 0
-        self._others: tuple[Ints, Ints] | None = None
-        self._why = np.array([reasons.number(_WHY.get(outcome, "")) for outcome in range(max(_WHY) + 1)])
+        self._scan_ns = 0
+        self._cached_unplaced: tuple[Ints, Ints] | None = None
+        self._reason_ids = np.array([reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)])
 
-    def look(self, now_ns: int) -> Candidates:
+    def find_candidates(self, now_ns: int) -> Candidates:
         """Start a scan, and return the candidates by decreasing price / disruption cost."""
-        found = self._find(now_ns)
+        candidates = self._find(now_ns)
         self._reasons.begin()
         blocked = self._finder.blocked
         if blocked:
-            self._reasons.say(np.array([*blocked]), np.array([*map(self._reasons.number, blocked.values())]))
-        return found.take(candidate_order(found.price, found.cost))
+            self._reasons.record(np.array([*blocked]), np.array([*map(self._reasons.intern, blocked.values())]))
+        return candidates.take(candidate_order(candidates.price, candidates.cost))
 
     def _find(self, now_ns: int, among: Ints | None = None) -> Candidates:
-        self._looked_ns, self._others = now_ns, None
+        self._scan_ns, self._cached_unplaced = now_ns, None
         return self._finder.find(now_ns, among)
 
-    def propose(self, method: str, found: Candidates, usable: Mask, now_ns: int) -> Command | None:
+    def propose(self, method: str, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command that a method proposes for these candidates, or None."""
-        allowed = self._finder.allowed(REASON[method], now_ns)
+        allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
         if method == EMPTINESS:
-            return self._emptiness(found, allowed)
-        places = self._finder.consolidatable(found)
+            return self._emptiness(candidates, allowed)
+        indices = self._finder.consolidatable(candidates)
         if method == SINGLE:
-            places = places[interleaved(found.pool[places])]
+            indices = indices[interleave_pools(candidates.pool[indices])]
             open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
-            free = open_pools[found.pool[places]]
+            within_budget = open_pools[candidates.pool[indices]]
         else:
-            free = within_budgets(found.pool[places], allowed)
-        self._reasons.say(found.rows[places[~free]], _BUDGET)
-        chosen = found.take(places[free])
+            within_budget = within_budgets(candidates.pool[indices], allowed)
+        self._reasons.record(candidates.rows[indices[~within_budget]], _BUDGET_EXHAUSTED)
+        chosen = candidates.take(indices[within_budget])
         if not len(chosen.rows):
             return None
-        return self._multi(chosen, usable) if method == MULTI else self._single(chosen, usable)
+        return self._multi_node(chosen, usable) if method == MULTI else self._single_node(chosen, usable)
 
-    def still_holds(self, command: Command, usable: Mask, now_ns: int) -> Command | None:
+    def validate(self, command: DisruptionCommand, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
         if command.method == EMPTINESS:
             nodes = self._find(now_ns, np.sort(command.nodes.rows))
@@ -146,95 +146,95 @@ class Disruption:
             return None
         if not within_budgets(nodes.pool, self._finder.allowed(command.reason, now_ns)).all():
             return None
-        scene, home = self._scene(nodes, usable)
-        trial = self._trials.without(scene, nodes.rows, np.arange(len(home)))
-        if trial is None or len(trial.claims) != (command.options is not None):
+        inputs, node_index = self._build_input(nodes, usable)
+        result = self._simulator.simulate_removal(inputs, nodes.rows, np.arange(len(node_index)))
+        if result is None or len(result.claims) != (command.options is not None):
             return None
-        if command.options is not None and (command.options & ~trial.claims[0].options).any():
+        if command.options is not None and (command.options & ~result.claims[0].options).any():
             return None
         return replace(command, nodes=nodes)
 
     # -- emptiness --------------------------------------------------------------------------------
 
-    def _emptiness(self, found: Candidates, allowed: dict[int, int]) -> Command | None:
-        (places,) = found.empty.nonzero()
-        if not len(places):
+    def _emptiness(self, candidates: Candidates, allowed: dict[int, int]) -> DisruptionCommand | None:
+        (indices,) = candidates.empty.nonzero()
+        if not len(indices):
             return None
-        free = within_budgets(found.pool[places], allowed)
-        self._reasons.say(found.rows[places[~free]], _BUDGET)
-        nodes = found.take(places[free])
+        within_budget = within_budgets(candidates.pool[indices], allowed)
+        self._reasons.record(candidates.rows[indices[~within_budget]], _BUDGET_EXHAUSTED)
+        nodes = candidates.take(indices[within_budget])
         if not len(nodes.rows):
             return None
-        return Command(EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
+        return DisruptionCommand(EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
 
     # -- consolidation ----------------------------------------------------------------------------
 
-    def _scene(self, found: Candidates, usable: Mask) -> tuple[Scene, Ints]:
+    def _build_input(self, candidates: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
         """Build the simulation input from the unplaced pods, followed by the pods of the candidates.
 
         Also returns each pod's candidate index, which is ascending and is -1 for the unplaced pods.
         """
-        waiting, leaving = self._others = self._others or self._unplaced(self._looked_ns)
-        movers, home = self._pods.movers(found.rows)
-        counts = (len(waiting), len(leaving), len(movers))
-        duty = np.repeat(np.array([PENDING, LEAVING, MOVING], dtype=np.int8), counts)
-        scene = self._trials.scene(np.concatenate([waiting, leaving, movers]), duty, usable)
-        return scene, np.concatenate([np.full(counts[0] + counts[1], -1), home])
+        pending, draining = self._cached_unplaced = self._cached_unplaced or self._unplaced(self._scan_ns)
+        moving, node_index = self._pods.reschedulable_pods(candidates.rows)
+        counts = (len(pending), len(draining), len(moving))
+        role = np.repeat(np.array([PENDING, DRAINING, MOVING], dtype=np.int8), counts)
+        inputs = self._simulator.build_input(np.concatenate([pending, draining, moving]), role, usable)
+        return inputs, np.concatenate([np.full(counts[0] + counts[1], -1), node_index])
 
-    def _multi(self, found: Candidates, usable: Mask) -> Command | None:
-        found = found.take(slice(MOST_NODES))
-        if len(found.rows) < 2:
+    def _multi_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
+        candidates = candidates.take(slice(MAX_CONSOLIDATION_NODES))
+        if len(candidates.rows) < 2:
             return None
-        scene, home = self._scene(found, usable)
+        inputs, node_index = self._build_input(candidates, usable)
 
-        def attempt(length: int) -> Command | None:
-            trial = self._trials.without(scene, found.rows[:length], np.arange(home.searchsorted(length)))
-            return None if trial is None else self._command(MULTI, found.take(slice(length)), trial)
+        def attempt(length: int) -> DisruptionCommand | None:
+            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], np.arange(node_index.searchsorted(length)))
+            return None if result is None else self._command(MULTI, candidates.take(slice(length)), result)
 
-        return largest_prefix(len(found.rows), attempt)
+        return largest_prefix(len(candidates.rows), attempt)
 
-    def _single(self, found: Candidates, usable: Mask) -> Command | None:
-        scene, home = self._scene(found, usable)
-        moves = Moves.of(scene, found.rows, found.price, self._provider.group_of()[found.rows].astype(np.int64), home)
-        begin, count = 0, len(found.rows)
+    def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
+        inputs, node_index = self._build_input(candidates, usable)
+        search = SingleNodeSearch.create(inputs, candidates.rows, candidates.price, self._provider.group_of()[candidates.rows].astype(np.int64), node_index)
+        begin, count = 0, len(candidates.rows)
         command = None
         while command is None and begin < count:
-            begin = self._trials.first_move(scene, moves, begin)
+            begin = self._simulator.find_consolidatable(inputs, search, begin)
             if begin < count:
-                command = self._try_one(found, scene, home, begin)
+                command = self._try_candidate(candidates, inputs, node_index, begin)
                 begin += 1
-        kept = moves.outcome >= min(_WHY)
-        self._reasons.say(found.rows[kept], self._why[moves.outcome[kept]])
+        kept = search.outcome >= min(_KEEP_REASONS)
+        self._reasons.record(candidates.rows[kept], self._reason_ids[search.outcome[kept]])
         return command
 
-    def _try_one(self, found: Candidates, scene: Scene, home: Ints, place: int) -> Command | None:
-        nodes = found.take(np.array([place]))
-        trial = self._trials.without(scene, nodes.rows, np.flatnonzero((home == place) | (home < 0)))
-        assert trial is not None
-        return self._command(SINGLE, nodes, trial)
+    def _try_candidate(self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int) -> DisruptionCommand | None:
+        nodes = candidates.take(np.array([index]))
+        result = self._simulator.simulate_removal(inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0)))
+        assert result is not None
+        return self._command(SINGLE, nodes, result)
 
-    def _command(self, method: str, nodes: Candidates, trial: Trial) -> Command | None:
+    def _command(self, method: str, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
         """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""
         options, price, cost = None, 0.0, float(nodes.cost.sum())
-        if trial.claims:
-            of = self._provider.group_of()[nodes.rows]
-            offerings, claimed = self._offerings, trial.claims[0].options
-            if offerings.spot[of].all() and (claimed & offerings.spot).any():
+        if result.claims:
+            groups = self._provider.group_of()[nodes.rows]
+            offerings, claimed = self._offerings, result.claims[0].options
+            if offerings.spot[groups].all() and (claimed & offerings.spot).any():
                 # As upstream, only spot replaces spot if a spot option fits, and this is decided before prices.
                 claimed = claimed & offerings.spot
             options = cheaper_options(
-                claimed, offerings.price, offerings.kind, offerings.kind[of], nodes.price
+                claimed, offerings.price, offerings.kind, offerings.kind[groups], nodes.price
             )
-            options, why = spot_options(
-                options, offerings.price, offerings.spot, offerings.spot[of], spot_to_spot=self._spot_to_spot
+            options, reason = spot_options(
+                options, offerings.price, offerings.spot, offerings.spot[groups], spot_to_spot=self._spot_to_spot
             )
             if not options.any():
-                self._tell(nodes, why or _WHY[TOO_DEAR])
+                self._record_reason(nodes, reason or _KEEP_REASONS[TOO_EXPENSIVE])
                 return None
             price = float(offerings.price[options].min())
         if not self._is_balanced(nodes, price):
             return None
-        return Command(method, nodes, float(nodes.price.sum()) - price, cost, options)
+        return DisruptionCommand(method, nodes, float(nodes.price.sum()) - price, cost, options)
 
     def _is_balanced(self, nodes: Candidates, price: float) -> bool:
         """Return whether each pool with the Balanced policy accepts its share of the move."""
@@ -242,15 +242,15 @@ class Disruption:
             pool = self._pools[number]
             if pool.consolidation != BALANCED:
                 continue
-            mine = nodes.pool == number
-            paid = float(nodes.price[mine].sum())
-            share = paid / max(float(nodes.price.sum()), 1e-300)
-            move = Move(paid - price * share, float(nodes.cost[mine].sum()), *self._finder.pool_totals(number))
+            in_pool = nodes.pool == number
+            pool_price = float(nodes.price[in_pool].sum())
+            share = pool_price / max(float(nodes.price.sum()), 1e-300)
+            move = ConsolidationMove(pool_price - price * share, float(nodes.cost[in_pool].sum()), *self._finder.pool_totals(number))
             if not approves(move, pool.k):
-                self._tell(nodes, f"Balanced: score {balanced_score(move):.2f} is below {1 / pool.k:g}")
+                self._record_reason(nodes, f"Balanced: score {balanced_score(move):.2f} is below {1 / pool.k:g}")
                 return False
         return True
 
-    def _tell(self, nodes: Candidates, why: str) -> None:
+    def _record_reason(self, nodes: Candidates, reason: str) -> None:
         if len(nodes.rows) == 1:
-            self._reasons.say(nodes.rows, why)
+            self._reasons.record(nodes.rows, reason)

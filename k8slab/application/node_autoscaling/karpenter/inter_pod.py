@@ -8,50 +8,50 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
-from k8slab.application.node_autoscaling.karpenter.preferences import Description, Preferences, matching
+from k8slab.application.node_autoscaling.karpenter.preferences import NodeRequirements, PodPreferences, matching_nodes
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
-from k8slab.policies.engine.compiled import grouped
-from k8slab.policies.engine.scan import Related
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
+from k8slab.policies.engine.compiled import group_equal_rows
+from k8slab.policies.engine.scan import InterPodEncoder
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import Snapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Counts, Hosts, Wishes
-    from k8slab.kernels.scheduling.inter_pod import Relations
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps, TopologyCounts, TopologyHosts
+    from k8slab.kernels.scheduling.inter_pod import InterPodTables
 
 
 
-class Company(NamedTuple):
+class ConstraintTables(NamedTuple):
     """The arguments of the `node_claims_inter_pod` kernel that depend only on the simulation input."""
 
-    wishes: Wishes
-    hosts: Hosts
-    relations: Relations
-    counts: Counts
+    steps: RelaxationSteps
+    hosts: TopologyHosts
+    relations: InterPodTables
+    counts: TopologyCounts
 
 
-def alike(pods: PodColumns) -> tuple[npt.NDArray[np.int32], Ints]:
+def group_equivalent_pods(pods: PodColumns) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group pods with equal namespace, labels, spec and tolerations.
 
     Returns the kind of each pod, int32[P], and one representative of each kind, int64[K].
     """
-    said: list[Codes[Any]] = [pods.namespaces, pods.specs, pods.tolerations, *pods.labels.values()]
-    return grouped(np.column_stack([column.codes for column in said]).astype(np.int64))
+    columns: list[Codes[Any]] = [pods.namespaces, pods.specs, pods.tolerations, *pods.labels.values()]
+    return group_equal_rows(np.column_stack([column.codes for column in columns]).astype(np.int64))
 
 
-def company_of(
+def build_inter_pod_tables(
     policy: Policy,
     nodes: NodeColumns,
-    coming: list[NodeTemplate],
+    upcoming: list[NodeTemplate],
     of_node: Ints,
     options: list[NodeTemplate],
     domains: tuple[Ints, list[NodeTemplate]],
     offerings: Offerings,
     kind: npt.NDArray[np.int32],
-    pods: Preferences,
-) -> Company:
+    pods: PodPreferences,
+) -> ConstraintTables:
     """Build the tables for a policy whose only filters are host ports, topology spread and pod affinity.
 
     nodes    : existing nodes
@@ -62,65 +62,65 @@ def company_of(
     kind     : int32[P]  kind of each simulated pod
     pods     : one pod of each kind
     """
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Hosts
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyHosts
 
     domain, empty = domains
-    spare = [named(one, f"spare-{number}-{k}") for k in range(2) for number, one in enumerate(empty)]
-    first = len(nodes) + len(coming)
-    snapshot = policy.snapshot(with_templates(nodes, [*coming, *spare]), pods.columns)
-    related = Related(policy, snapshot, np.arange(len(pods.columns)))
-    relations = related.relations()
-    hosts = Hosts(
+    spare = [with_node_name(template, f"spare-{number}-{k}") for k in range(2) for number, template in enumerate(empty)]
+    first = len(nodes) + len(upcoming)
+    snapshot = policy.snapshot(with_templates(nodes, [*upcoming, *spare]), pods.columns)
+    related = InterPodEncoder(policy, snapshot, np.arange(len(pods.columns)))
+    relations = related.tables()
+    hosts = TopologyHosts(
         of_node, np.arange(first, first + len(empty)), np.arange(first + len(empty), first + len(spare)), domain,
-        np.argsort(offerings.price, kind="stable"), _lost(snapshot),
+        np.argsort(offerings.price, kind="stable"), _host_contributions(snapshot),
     )  # fmt: skip
-    wishes = _wishes(snapshot, columns_of(options, nodes.schema), related.keys(), kind, pods, first)
-    return Company(wishes, hosts, relations, _counts(snapshot, len(relations.rows)))
+    steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
+    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, len(relations.rows)))
 
 
-def _wishes(
-    snapshot: Snapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: Preferences, first: int
-) -> Wishes:
+def _encode_steps(
+    snapshot: SchedulingSnapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: PodPreferences, first: int
+) -> RelaxationSteps:
     """Encode the relaxation steps. `key` is int64[2, .], and `first` is the first empty host."""
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Wishes
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps
 
-    wanted: dict[Description, int] = {}
-    step, voice, voices, label = [0], [0], list[int](), list[int]()
-    for one in range(pods.count):
-        for rows, node in pods.steps(one):
-            voices += rows
-            voice.append(len(voices))
-            label.append(wanted.setdefault(node, len(wanted)))
+    requirements: dict[NodeRequirements, int] = {}
+    step, variant, variants, label = [0], [0], list[int](), list[int]()
+    for item in range(pods.count):
+        for rows, node in pods.steps(item):
+            variants += rows
+            variant.append(len(variants))
+            label.append(requirements.setdefault(node, len(requirements)))
         step.append(len(label))
-    own = len(voices) + np.arange(pods.count)
-    voices += range(pods.count)
-    return Wishes(
-        kind, np.array(step), np.array(voice), np.ascontiguousarray(key[:, voices].T), own,
-        np.array([pods.wants_others(one) for one in range(pods.count)], dtype=np.bool_), np.array(label),
+    base_variant = len(variants) + np.arange(pods.count)
+    variants += range(pods.count)
+    return RelaxationSteps(
+        kind, np.array(step), np.array(variant), np.ascontiguousarray(key[:, variants].T), base_variant,
+        np.array([pods.is_retryable(item) for item in range(pods.count)], dtype=np.bool_), np.array(label),
         # Empty hosts always match: their labels and taints are checked per option.
-        np.array([matching(one, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for one in wanted]),
-        np.array([matching(one, options) for one in wanted]),
+        np.array([matching_nodes(item, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]),
+        np.array([matching_nodes(item, options) for item in requirements]),
     )  # fmt: skip
 
 
-def _counts(snapshot: Snapshot, rows: int) -> Counts:
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import Counts
+def _encode_counts(snapshot: SchedulingSnapshot, rows: int) -> TopologyCounts:
+    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyCounts
 
-    none: Ints = np.zeros(0, dtype=np.int64)
+    empty: Ints = np.zeros(0, dtype=np.int64)
     amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]
     hosts = [
         np.bincount(1 + counter.domain[counter.domain >= 0], minlength=len(counter.amounts) + 1)
         for counter in snapshot.counters
     ]
-    return Counts(
-        np.concatenate([none, *amounts]), np.array([part.sum() for part in amounts], dtype=np.int64),
-        snapshot.ports.copy(), np.concatenate([none, *hosts]), np.zeros(rows, dtype=np.int64),
+    return TopologyCounts(
+        np.concatenate([empty, *amounts]), np.array([part.sum() for part in amounts], dtype=np.int64),
+        snapshot.ports.copy(), np.concatenate([empty, *hosts]), np.zeros(rows, dtype=np.int64),
     )  # fmt: skip
 
 
-def _lost(snapshot: Snapshot) -> Ints:
+def _host_contributions(snapshot: SchedulingSnapshot) -> Ints:
     """Return the contribution of each host's pods to each counter, int64[T, H]."""
-    lost = np.zeros((len(snapshot.counters), len(snapshot.nodes)), dtype=np.int64)
-    for row, counter in zip(lost, snapshot.counters, strict=True):
-        np.add.at(row, snapshot.placed.node_rows, counter.gain[snapshot.bound.kin])
-    return lost
+    contribution = np.zeros((len(snapshot.counters), len(snapshot.nodes)), dtype=np.int64)
+    for row, counter in zip(contribution, snapshot.counters, strict=True):
+        np.add.at(row, snapshot.placed.node_rows, counter.gain[snapshot.bound.selector_class])
+    return contribution

@@ -6,7 +6,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
@@ -22,46 +22,46 @@ class Launcher:
     """Launches nodes one at a time, and tracks the options that the provider rejected."""
 
     def __init__(
-        self, fleet: Fleet, provider: NodeProviderPort, offerings: Offerings, registration_ns: int = REGISTRATION_NS
+        self, node_index: SortedNodeIndex, provider: NodeProviderPort, offerings: Offerings, registration_ns: int = REGISTRATION_NS
     ) -> None:
-        self._fleet = fleet
+        self._node_index = node_index
         self._provider = provider
         self._offerings = offerings
         self._registration_ns = registration_ns
-        self._until_ns = np.zeros(len(offerings.pool), dtype=np.int64)
+        self._unavailable_until_ns = np.zeros(len(offerings.pool), dtype=np.int64)
         limits = [NEVER] * len(offerings.kinds)
         for kind, group in zip(offerings.kind.tolist(), provider.groups, strict=True):
             limits[kind] = NEVER if group.limit is None else group.limit
         self._limit = np.array(limits, dtype=np.int64)
-        self._most = np.array([group.max_size for group in provider.groups], dtype=np.int64)
-        self._least_limit = int(min(self._limit.min(), self._most.min()))
+        self._max_size = np.array([group.max_size for group in provider.groups], dtype=np.int64)
+        self._min_limit = int(min(self._limit.min(), self._max_size.min()))
 
     def usable(self, now_ns: int) -> Mask:
         """Return the options, bool[G], that were not recently rejected and are below their type and group limits."""
-        if self._fleet.at_most() < self._least_limit:
-            return self._until_ns <= now_ns
-        sizes = self._fleet.sizes()
+        if self._node_index.max_group_size() < self._min_limit:
+            return self._unavailable_until_ns <= now_ns
+        sizes = self._node_index.sizes()
         by_kind = np.bincount(self._offerings.kind, weights=sizes, minlength=len(self._limit))
-        full = (sizes >= self._most) | (by_kind >= self._limit)[self._offerings.kind]
-        return np.asarray((self._until_ns <= now_ns) & ~full)
+        full = (sizes >= self._max_size) | (by_kind >= self._limit)[self._offerings.kind]
+        return np.asarray((self._unavailable_until_ns <= now_ns) & ~full)
 
-    def changes_ns(self, now_ns: int) -> int:
+    def next_change_ns(self, now_ns: int) -> int:
         """Return when the next rejected option becomes available again, or NEVER."""
-        later = self._until_ns[self._until_ns > now_ns]
+        later = self._unavailable_until_ns[self._unavailable_until_ns > now_ns]
         return int(later.min()) if len(later) else NEVER
 
     def launch(self, options: Mask, now_ns: int) -> tuple[int, LaunchedPort | None, list[int]]:
         """Return the launched option, its node and the rejected options. The first two are -1 and None on failure."""
-        refused: list[int] = []
+        rejected: list[int] = []
         for option in self._offerings.ranked(options & self.usable(now_ns)).tolist():
             launched = self._provider.launch(option, 1, now_ns)
             if launched:
-                return option, launched[0], refused
-            self._until_ns[option] = now_ns + UNAVAILABLE_NS
-            refused.append(option)
-        return -1, None, refused
+                return option, launched[0], rejected
+            self._unavailable_until_ns[option] = now_ns + UNAVAILABLE_NS
+            rejected.append(option)
+        return -1, None, rejected
 
-    def give_up_late(self, now_ns: int) -> Ints:
+    def abandon_timed_out(self, now_ns: int) -> Ints:
         """Abandon the nodes that did not join in time, and return the option of each."""
-        late = [one for one in self._provider.take_refusals(now_ns - self._registration_ns, now_ns) if one.late]
-        return np.array([one.group for one in late for _ in range(one.count)], dtype=np.int64)
+        timed_out = [failure for failure in self._provider.take_failures(now_ns - self._registration_ns, now_ns) if failure.timed_out]
+        return np.array([failure.group for failure in timed_out for _ in range(failure.count)], dtype=np.int64)

@@ -12,13 +12,13 @@ from bisect import bisect
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.node_autoscaling.feasibility import Fits
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort
 
 
-class Fleet:
+class SortedNodeIndex:
     """The live nodes in name order, with their free capacity.
 
     feasibility_version : the state version that the feasibility cache has applied
@@ -28,85 +28,85 @@ class Fleet:
     start    : int64[C]     search start of each pod class, as an index into `by_name`
     """
 
-    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, fits: Fits) -> None:
+    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, feasibility: FeasibilityCache) -> None:
         self._state = state
         self._provider = provider
-        self._fits = fits
-        self.heeded = self._seen = state.version
-        self._listed = self._named = 0
-        self._read_last = (-1, -1, 0)
+        self._feasibility = feasibility
+        self.feasibility_version = self._version = state.version
+        self._listed_count = self._sorted_count = 0
+        self._sync_key = (-1, -1, 0)
         self._rows: Ints = np.zeros(0, dtype=np.int64)
         self._names: list[str] = []
-        self.by_name = self.place = self.start = self._rows
+        self.by_name = self.position = self.start = self._rows
         self.free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
 
     def rows(self) -> Ints:
         """Return the rows of the live nodes, in ascending order."""
-        new = np.arange(self._listed, self._state.node_count)
-        self._listed += len(new)
+        new = np.arange(self._listed_count, self._state.node_count)
+        self._listed_count += len(new)
         rows = np.concatenate([self._rows, new]) if len(new) else self._rows
-        stays = self._state.node_alive[rows]
-        self._rows = rows if stays.all() else rows[stays]
+        alive = self._state.node_alive[rows]
+        self._rows = rows if alive.all() else rows[alive]
         return self._rows
 
-    def at_most(self) -> int:
+    def max_group_size(self) -> int:
         """Return an upper bound on the size of any group, including upcoming nodes."""
         return self._state.node_count + int(self._provider.upcoming().sum())
 
     def sizes(self) -> Ints:
         """Return the size of each of the provider's groups, int64[G], including upcoming nodes."""
-        of = self._provider.group_of()[self.rows()]
-        there: Ints = np.bincount(of[of >= 0], minlength=len(self._provider.groups))
-        return there + self._provider.upcoming()
+        groups = self._provider.group_of()[self.rows()]
+        live: Ints = np.bincount(groups[groups >= 0], minlength=len(self._provider.groups))
+        return live + self._provider.upcoming()
 
     # -- incremental updates ----------------------------------------------------------------
 
     def sync(self, spare: int) -> None:
         """Apply state changes, and make sure that `free` has `spare` rows after those of the nodes."""
-        state, request = self._state, self._fits.request
-        read = (state.version, self.heeded, len(request))
-        if read == self._read_last and state.node_count + spare <= len(self.free):
+        state, request = self._state, self._feasibility.request
+        key = (state.version, self.feasibility_version, len(request))
+        if key == self._sync_key and state.node_count + spare <= len(self.free):
             return
-        self._read_last = read
+        self._sync_key = key
         if len(request) > len(self.start):
             self.start = np.pad(self.start, (0, len(request) - len(self.start)))
-        nodes = state.record(self._seen).places(state.pod_node)
+        nodes = state.record(self._version).places(state.pod_node)
         # Events that the feasibility cache has not applied yet are read again after it has.
-        self._seen = self.heeded
+        self._version = self.feasibility_version
         if state.node_count + spare > len(self.free):
             self.free = np.zeros((2 * (state.node_count + spare), len(state.schema)), dtype=np.int64)
-            self._read(self.rows())
+            self._read_free(self.rows())
         if not self._names or 1.2 * np.count_nonzero(state.node_alive) < len(self._names):
-            self._name_all(self.rows())
-        if self._named < state.node_count:
-            self._name(np.arange(self._named, state.node_count))
+            self._sort_all(self.rows())
+        if self._sorted_count < state.node_count:
+            self._insert_nodes(np.arange(self._sorted_count, state.node_count))
         nodes = nodes[nodes >= 0]
-        self._read(nodes)
-        kernels.node_claims.lower_starts(nodes[state.node_alive[nodes]], self.place, request, self.free, self.start)
+        self._read_free(nodes)
+        kernels.node_claims.lower_starts(nodes[state.node_alive[nodes]], self.position, request, self.free, self.start)
 
-    def _read(self, nodes: Ints) -> None:
+    def _read_free(self, nodes: Ints) -> None:
         self.free[nodes] = (self._state.allocatable[:, nodes] - self._state.requested[:, nodes]).T
 
-    def _name_all(self, there: Ints) -> None:
-        names = [self._state.node_name(row) for row in there.tolist()]
+    def _sort_all(self, live: Ints) -> None:
+        names = [self._state.node_name(row) for row in live.tolist()]
         order = sorted(range(len(names)), key=names.__getitem__)
-        self.by_name, self._names = there[order], [names[place] for place in order]
-        self._named = self._state.node_count
+        self.by_name, self._names = live[order], [names[position] for position in order]
+        self._sorted_count = self._state.node_count
         self.start[:] = 0
-        self._number()
+        self._update_positions()
 
-    def _name(self, new: Ints) -> None:
+    def _insert_nodes(self, new: Ints) -> None:
         """Insert new nodes one by one, because sorting thousands of names takes longer than a simulation."""
         for row in new[self._state.node_alive[new]].tolist():
             name = self._state.node_name(row)
-            place = bisect(self._names, name)
-            self._names.insert(place, name)
-            self.by_name = np.concatenate([self.by_name[:place], [row], self.by_name[place:]])
-            self.start[self.start >= place] += 1
-        self._named += len(new)
-        self._number()
+            position = bisect(self._names, name)
+            self._names.insert(position, name)
+            self.by_name = np.concatenate([self.by_name[:position], [row], self.by_name[position:]])
+            self.start[self.start >= position] += 1
+        self._sorted_count += len(new)
+        self._update_positions()
 
-    def _number(self) -> None:
-        if len(self.place) < self._state.node_count:
-            self.place = np.zeros(2 * self._state.node_count, dtype=np.int64)
-        self.place[self.by_name] = np.arange(len(self.by_name))
+    def _update_positions(self) -> None:
+        if len(self.position) < self._state.node_count:
+            self.position = np.zeros(2 * self._state.node_count, dtype=np.int64)
+        self.position[self.by_name] = np.arange(len(self.by_name))

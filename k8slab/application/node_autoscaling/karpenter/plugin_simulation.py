@@ -13,21 +13,25 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.devices import TrialDevices
-from k8slab.application.node_autoscaling.karpenter.inter_pod import Company, alike, company_of
+from k8slab.application.node_autoscaling.karpenter.devices import SimulatedDevices
+from k8slab.application.node_autoscaling.karpenter.inter_pod import (
+    ConstraintTables,
+    build_inter_pod_tables,
+    group_equivalent_pods,
+)
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
-from k8slab.application.node_autoscaling.karpenter.preferences import Preferences, Step, matching
+from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import asked_units
-from k8slab.domain.node_autoscaling.karpenter.preferences import Relaxing
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, columns_of, named, with_templates
+from k8slab.domain.devices import device_requests
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.feasibility import gpu_filters, tracks_devices
-from k8slab.policies.filtering import Filtering
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import (
     Filter,
     GpuDeviceFit,
@@ -41,15 +45,15 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
-    from k8slab.application.node_autoscaling.karpenter.simulation import Scene
-    from k8slab.kernels.node_autoscaling.node_claims_columns import Pods
+    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput
+    from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods
 
 # Copies of the constants in kernels.node_claims, whose import would load numba.
-PENDING, LEAVING, MOVING = range(3)
-STUCK, MANY, UPCOMING = -1, -2, -3
+PENDING, DRAINING, MOVING = range(3)
+UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
 
 
-class RelationalTrials:
+class RelationalSimulator:
     """The counterpart of `kernels.node_claims.schedule` for relational pods.
 
     A pod's preferences start as requirements. If it does not fit, they are relaxed one at a time (see `relaxations`)
@@ -63,22 +67,22 @@ class RelationalTrials:
 
     def __init__(
         self, policy: Policy, state: ClusterStatePort, provider: NodeProviderPort, offerings: Offerings, *,
-        relaxing: Relaxing,
+        relaxation: RelaxationPolicy,
     ) -> None:  # fmt: skip
         # Static filters and capacity are checked per option, because a claim has several.
         by_option = (NodeResourcesFit, GpuDeviceFit)
         self._gpu_filters = gpu_filters(policy) if tracks_devices(policy) else []
-        kept = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, by_option)))
-        self._policy = replace(policy.profiles[0], filters=kept)
+        filters = tuple(item for item in policy.filters if not (is_static(item) or isinstance(item, by_option)))
+        self._policy = replace(policy.profiles[0], filters=filters)
         self._state = state
         self._provider = provider
         self._offerings = offerings
-        self._relaxing = relaxing
-        self._compiles = all(type(item) in (NodePorts, PodTopologySpread, InterPodAffinity) for item in kept)
-        self._written: tuple[Pods, Company] | None = None
+        self._relaxation = relaxation
+        self._can_compile = all(type(item) in (NodePorts, PodTopologySpread, InterPodAffinity) for item in filters)
+        self._cached_tables: tuple[ClaimPods, ConstraintTables] | None = None
 
     def run(
-        self, scene: Scene, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool, most: int
+        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
         """Return the claim count or a failure code, the targets and the options of each claim.
 
@@ -89,50 +93,50 @@ class RelationalTrials:
         closed : further removed nodes, as indices into the input's nodes
         """
         state, gpu = self._state, self._gpu_filters
-        if gpu and not asked_units(state.schema.names, state.pod_request[scene.rows[queue]]).any():
+        if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
             gpu = []
-        if strict and most == 1 and self._compiles and not gpu:
-            return self._at_once(scene, queue, marked, closed)
-        gone = marked.copy()
-        gone[scene.nodes.row[list(closed)]] = True
-        nodes = without_nodes(self._state.node_columns(), gone)
-        pods = Preferences(self._state, scene.rows[queue], self._relaxing)
-        world = _World(self._policy, nodes, pods, self._offerings, self._provider, scene, queue, closed, gpu)
-        found, target = world.place_all(strict=strict, most=most), np.full(len(scene.rows), -1, dtype=np.int64)
-        target[queue] = world.target
-        return found, target, world.options()
+        if strict and max_claims == 1 and self._can_compile and not gpu:
+            return self._run_compiled(inputs, queue, marked, closed)
+        removed = marked.copy()
+        removed[inputs.nodes.row[list(closed)]] = True
+        nodes = without_nodes(self._state.node_columns(), removed)
+        pods = PodPreferences(self._state, inputs.rows[queue], self._relaxation)
+        simulation = _SimulationState(self._policy, nodes, pods, self._offerings, self._provider, inputs, queue, closed, gpu)
+        result, target = simulation.place_all(strict=strict, max_claims=max_claims), np.full(len(inputs.rows), -1, dtype=np.int64)
+        target[queue] = simulation.target
+        return result, target, simulation.options()
 
-    def _at_once(
-        self, scene: Scene, queue: Ints, marked: Mask, closed: Sequence[int]
+    def _run_compiled(
+        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int]
     ) -> tuple[int, Ints, Mask]:
         """Run the simulation in one kernel call. Consolidation repeats it for every candidate at every scan."""
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_in_company
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
 
-        if self._written is None or self._written[0] is not scene.pods:
-            self._written = scene.pods, self._write(scene, marked)
-        is_open = scene.nodes.is_open.copy()
+        if self._cached_tables is None or self._cached_tables[0] is not inputs.pods:
+            self._cached_tables = inputs.pods, self._build_tables(inputs, marked)
+        is_open = inputs.nodes.is_open.copy()
         is_open[list(closed)] = False
-        target = np.full(len(scene.rows), -1, dtype=np.int64)
-        left = np.zeros(len(scene.options.pool), dtype=np.bool_)
-        found = schedule_in_company(
-            queue, np.array(closed, dtype=np.int64), scene.pods, scene.nodes._replace(is_open=is_open), scene.options,
-            *self._written[1], target, left,
+        target = np.full(len(inputs.rows), -1, dtype=np.int64)
+        claim_options = np.zeros(len(inputs.options.pool), dtype=np.bool_)
+        result = schedule_with_constraints(
+            queue, np.array(closed, dtype=np.int64), inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options,
+            *self._cached_tables[1], target, claim_options,
         )  # fmt: skip
-        return found, target, left[None][: max(found, 0)]
+        return result, target, claim_options[None][: max(result, 0)]
 
-    def _write(self, scene: Scene, marked: Mask) -> Company:
+    def _build_tables(self, inputs: SimulationInput, marked: Mask) -> ConstraintTables:
         nodes, groups = without_nodes(self._state.node_columns(), marked), self._provider.groups
-        kind, sample = alike(self._state.pod_columns(scene.rows))
-        pods = Preferences(self._state, scene.rows[sample], self._relaxing)
-        coming = [named(groups[g].template, f"coming-{k}") for k, g in enumerate(scene.nodes.coming.tolist())]
+        kind, sample = group_equivalent_pods(self._state.pod_columns(inputs.rows))
+        pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
+        upcoming = [with_node_name(groups[g].template, f"coming-{k}") for k, g in enumerate(inputs.nodes.upcoming.tolist())]
         templates = [group.template for group in groups]
-        domains = _domains(templates, self._offerings, nodes, pods.columns)
-        return company_of(
-            self._policy, nodes, coming, scene.nodes.row, templates, domains, self._offerings, kind, pods
+        domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
+        return build_inter_pod_tables(
+            self._policy, nodes, upcoming, inputs.nodes.row, templates, domains, self._offerings, kind, pods
         )
 
 
-class _Suitable(NamedTuple):
+class _FeasibleTargets(NamedTuple):
     """The targets that pass a pod's filters, ignoring capacity.
 
     `columns` is a mask over the snapshot's nodes, `nodes` is bool[M], and `options` is bool[G].
@@ -143,175 +147,175 @@ class _Suitable(NamedTuple):
     options: Mask
 
 
-class _World:
+class _SimulationState:
     """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain."""
 
     def __init__(
-        self, policy: Policy, nodes: NodeColumns, pods: Preferences, offerings: Offerings, provider: NodeProviderPort,
-        scene: Scene, queue: Ints, closed: Sequence[int], gpu_filters: Sequence[Filter],
+        self, policy: Policy, nodes: NodeColumns, pods: PodPreferences, offerings: Offerings, provider: NodeProviderPort,
+        inputs: SimulationInput, queue: Ints, closed: Sequence[int], gpu_filters: Sequence[Filter],
     ) -> None:  # fmt: skip
         self._policy = policy
         self._nodes = nodes
         self._pods = pods
         self._offerings = offerings
-        self._scene = scene
-        self._duty, self._class = scene.pods.duty[queue], scene.pods.pod_class[queue].tolist()
-        self._request = scene.pods.request
-        self._free = scene.nodes.free[scene.nodes.row]
-        self._open = scene.nodes.is_open.copy()
+        self._inputs = inputs
+        self._role, self._class = inputs.pods.role[queue], inputs.pods.pod_class[queue].tolist()
+        self._request = inputs.pods.request
+        self._free = inputs.nodes.free[inputs.nodes.row]
+        self._open = inputs.nodes.is_open.copy()
         self._open[list(closed)] = False
-        self._remaining = scene.options.remaining.copy()
-        coming = np.repeat(np.arange(len(provider.groups)), provider.upcoming()).tolist()
-        self._coming = [named(provider.groups[g].template, f"coming-{k}") for k, g in enumerate(coming)]
+        self._remaining = inputs.options.remaining.copy()
+        upcoming = np.repeat(np.arange(len(provider.groups)), provider.upcoming()).tolist()
+        self._upcoming = [with_node_name(provider.groups[g].template, f"coming-{k}") for k, g in enumerate(upcoming)]
         templates = [group.template for group in provider.groups]
-        self._templates = columns_of(templates, nodes.schema)
-        self._devices = TrialDevices(gpu_filters, nodes, self._coming, self._templates, pods.columns)
-        self._domain, self._spare = _domains(templates, offerings, nodes, pods.columns)
+        self._templates = template_columns(templates, nodes.schema)
+        self._devices = SimulatedDevices(gpu_filters, nodes, self._upcoming, self._templates, pods.columns)
+        self._domain, self._spare = _topology_domains(templates, offerings, nodes, pods.columns)
         self._claims: list[NodeTemplate] = []
         self._count: list[int] = []
         self._order: list[int] = []
         self._used: list[Ints] = []
-        self.left: list[Mask] = []
+        self.claim_options: list[Mask] = []
         self.target = np.full(len(queue), -1, dtype=np.int64)
-        self._renew()
+        self._rebuild_snapshot()
 
     def options(self) -> Mask:
         """Return the remaining options of each claim, bool[claims, G]."""
-        return np.array(self.left, dtype=np.bool_).reshape(len(self.left), len(self._offerings.pool))
+        return np.array(self.claim_options, dtype=np.bool_).reshape(len(self.claim_options), len(self._offerings.pool))
 
-    def place_all(self, *, strict: bool, most: int) -> int:
+    def place_all(self, *, strict: bool, max_claims: int) -> int:
         """Place all pods, and return the number of claims or a failure code."""
-        must = (self._duty != PENDING) & strict
-        waiting, in_vain = deque(range(len(must))), 0
-        while in_vain < len(waiting):
-            pod = waiting.popleft()
-            failed = STUCK
+        required = (self._role != PENDING) & strict
+        queue, failures = deque(range(len(required))), 0
+        while failures < len(queue):
+            pod = queue.popleft()
+            failed = UNSCHEDULABLE
             for step in self._pods.steps(pod):
-                failed = self._place(pod, step, strict=strict, most=most)
-                if failed != STUCK:
+                failed = self._place(pod, step, strict=strict, max_claims=max_claims)
+                if failed != UNSCHEDULABLE:
                     break
-            if failed in (MANY, UPCOMING):
+            if failed in (CLAIM_LIMIT, UPCOMING):
                 return failed
             if not failed:
-                in_vain = 0
-            elif self._pods.wants_others(pod):
-                waiting.append(pod)
-                in_vain += 1
-            elif must[pod]:
-                return STUCK
-        return STUCK if must[list(waiting)].any() else len(self.left)
+                failures = 0
+            elif self._pods.is_retryable(pod):
+                queue.append(pod)
+                failures += 1
+            elif required[pod]:
+                return UNSCHEDULABLE
+        return UNSCHEDULABLE if required[list(queue)].any() else len(self.claim_options)
 
-    def _place(self, pod: int, step: Step, *, strict: bool, most: int) -> int:
+    def _place(self, pod: int, step: PodStep, *, strict: bool, max_claims: int) -> int:
         """Place a pod under the requirements of one relaxation step. Return 0 or a failure code."""
-        scene, c = self._scene, self._class[pod]
-        suits, request = self._suitable(step, c), self._request[c]
-        if suits is None:
-            return STUCK
-        room = ((request <= 0) | (request <= self._free)).all(axis=1)
-        room &= self._devices.fit_nodes(pod)[scene.nodes.row]
-        nodes = np.flatnonzero(self._open & suits.nodes & room)
+        inputs, c = self._inputs, self._class[pod]
+        feasible, request = self._feasible_targets(step, c), self._request[c]
+        if feasible is None:
+            return UNSCHEDULABLE
+        fits = ((request <= 0) | (request <= self._free)).all(axis=1)
+        fits &= self._devices.fit_nodes(pod)[inputs.nodes.row]
+        nodes = np.flatnonzero(self._open & feasible.nodes & fits)
         if len(nodes):
-            if strict and self._duty[pod] == MOVING and nodes[0] >= scene.nodes.ready:
+            if strict and self._role[pod] == MOVING and nodes[0] >= inputs.nodes.ready:
                 return UPCOMING
             self._free[nodes[0]] -= request
-            self._devices.add_to_node(pod, int(scene.nodes.row[nodes[0]]))
-            self._put(pod, int(nodes[0]))
+            self._devices.add_to_node(pod, int(inputs.nodes.row[nodes[0]]))
+            self._assume(pod, int(nodes[0]))
             return 0
-        if self._on_claim(pod, c, suits):
+        if self._try_claims(pod, c, feasible):
             return 0
-        opened = self._new(c, suits._replace(options=self._devices.fit_claim(pod, len(self.left), suits.options)))
+        opened = self._new_claim_options(c, feasible._replace(options=self._devices.fit_claim(pod, len(self.claim_options), feasible.options)))
         if opened is None:
-            return STUCK
-        if len(self.left) == most:
-            return MANY
-        self._add(pod, c, opened)
+            return UNSCHEDULABLE
+        if len(self.claim_options) == max_claims:
+            return CLAIM_LIMIT
+        self._open_claim(pod, c, opened)
         return 0
 
-    def _suitable(self, step: Step, c: int) -> _Suitable | None:
-        scene = self._scene
-        nodes = scene.allowed(c) & matching(step.node, self._snapshot.nodes)[scene.nodes.row]
-        options = scene.options.on_option[c] & matching(step.node, self._templates)
+    def _feasible_targets(self, step: PodStep, c: int) -> _FeasibleTargets | None:
+        inputs = self._inputs
+        nodes = inputs.allowed(c) & matching_nodes(step.node, self._snapshot.nodes)[inputs.nodes.row]
+        options = inputs.options.on_option[c] & matching_nodes(step.node, self._templates)
         if not (nodes.any() or options.any()):
             return None
         decisions = [Decision.on(self._snapshot, row) for row in step.rows]
-        columns = np.logical_and.reduce([Filtering.of(self._policy.filters, one).feasible for one in decisions])
-        return _Suitable(columns, nodes & columns[scene.nodes.row], options)
+        columns = np.logical_and.reduce([FilterResult.compute(self._policy.filters, decision).feasible for decision in decisions])
+        return _FeasibleTargets(columns, nodes & columns[inputs.nodes.row], options)
 
-    def _on_claim(self, pod: int, c: int, suits: _Suitable) -> bool:
+    def _try_claims(self, pod: int, c: int, feasible: _FeasibleTargets) -> bool:
         self._order.sort(key=lambda claim: self._count[claim])
         for claim in self._order:
             target = len(self._open) + claim
-            options = self.left[claim] & suits.options & self._holds(c, self._used[claim])
+            options = self.claim_options[claim] & feasible.options & self._fitting_options(c, self._used[claim])
             options = self._devices.fit_claim(pod, claim, options)
-            if suits.columns[self._at[target]] and options.any():
-                self.left[claim] = options
+            if feasible.columns[self._snapshot_rows[target]] and options.any():
+                self.claim_options[claim] = options
                 self._used[claim] = self._used[claim] + self._request[c]
                 self._count[claim] += 1
-                self._put(pod, target)
+                self._assume(pod, target)
                 return True
         return False
 
-    def _holds(self, c: int, used: Ints) -> Mask:
+    def _fitting_options(self, c: int, used: Ints) -> Mask:
         """Return the options, bool[G], that fit a pod of class c in addition to `used`."""
         request = self._request[c]
-        return np.asarray(((request <= 0) | (used + request <= self._offerings.room)).all(axis=1))
+        return np.asarray(((request <= 0) | (used + request <= self._offerings.available)).all(axis=1))
 
-    def _new(self, c: int, suits: _Suitable) -> Mask | None:
+    def _new_claim_options(self, c: int, feasible: _FeasibleTargets) -> Mask | None:
         """Return the options of a new claim, bool[G], from one domain of the first pool that fits, or None."""
         offerings = self._offerings
         for k in range(len(self._remaining)):
-            able = suits.options & self._holds(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
-            able &= (offerings.capacity <= self._remaining[k]).all(axis=1)
-            for option in offerings.ranked(able).tolist():
-                if suits.columns[self._empty[self._domain[option]][0]]:
-                    return np.asarray(able & (self._domain == self._domain[option]))
+            fitting = feasible.options & self._fitting_options(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
+            fitting &= (offerings.capacity <= self._remaining[k]).all(axis=1)
+            for option in offerings.ranked(fitting).tolist():
+                if feasible.columns[self._empty[self._domain[option]][0]]:
+                    return np.asarray(fitting & (self._domain == self._domain[option]))
         return None
 
-    def _add(self, pod: int, c: int, options: Mask) -> None:
-        offerings, claim = self._offerings, len(self.left)
+    def _open_claim(self, pod: int, c: int, options: Mask) -> None:
+        offerings, claim = self._offerings, len(self.claim_options)
         option = int(np.flatnonzero(options)[0])
         self._remaining[int(offerings.pool[option])] -= offerings.capacity[options].max(axis=0)
         domain = self._domain[option]
-        self._claims.append(named(self._spare[domain], f"claim-{claim}"))
-        self.left.append(options)
+        self._claims.append(with_node_name(self._spare[domain], f"claim-{claim}"))
+        self.claim_options.append(options)
         self._used.append(self._request[c].copy())
         self._count.append(1)
         self._order.append(claim)
         if len(self._empty[domain]) > 1:
-            self._at.append(self._empty[domain].pop())
+            self._snapshot_rows.append(self._empty[domain].pop())
         else:
-            self._renew()
-        self._put(pod, len(self._open) + claim)
+            self._rebuild_snapshot()
+        self._assume(pod, len(self._open) + claim)
 
-    def _put(self, pod: int, target: int) -> None:
+    def _assume(self, pod: int, target: int) -> None:
         self.target[pod] = target
         if (claim := target - len(self._open)) >= 0:
-            self._devices.add_to_claim(pod, claim, self.left[claim])
-        self._snapshot.assume(pod, self._at[target])
+            self._devices.add_to_claim(pod, claim, self.claim_options[claim])
+        self._snapshot.assume(pod, self._snapshot_rows[target])
 
-    def _renew(self) -> None:
+    def _rebuild_snapshot(self) -> None:
         """Rebuild the snapshot with the current claims and several empty nodes per domain.
 
         The first empty node of a domain stays empty. The others become later claims, because a rebuild for each claim
         would dominate the run time.
         """
         claims, domains = len(self._claims), len(self._spare)
-        first = len(self._nodes) + len(self._coming)
+        first = len(self._nodes) + len(self._upcoming)
         spare = [
-            named(one, f"spare-{domain}-{k}") for k in range(1 + min(max(claims, 1), 32))
-            for domain, one in enumerate(self._spare)
+            with_node_name(template, f"spare-{domain}-{k}") for k in range(1 + min(max(claims, 1), 32))
+            for domain, template in enumerate(self._spare)
         ]  # fmt: skip
-        columns = with_templates(self._nodes, [*self._coming, *self._claims, *spare])
+        columns = with_templates(self._nodes, [*self._upcoming, *self._claims, *spare])
         self._snapshot = self._policy.snapshot(columns, self._pods.columns)
         # As in the simulation input, upcoming nodes follow all node rows of the state.
-        self._at = [*self._scene.nodes.row.tolist(), *range(first, first + claims)]
+        self._snapshot_rows = [*self._inputs.nodes.row.tolist(), *range(first, first + claims)]
         self._empty = [list(range(first + claims + domain, len(columns), domains)) for domain in range(domains)]
         placed = np.flatnonzero(self.target >= 0)
         if len(placed):
-            self._snapshot.assume_all(placed, np.array(self._at, dtype=np.int64)[self.target[placed]])
+            self._snapshot.assume_all(placed, np.array(self._snapshot_rows, dtype=np.int64)[self.target[placed]])
 
 
-def _domains(
+def _topology_domains(
     templates: Sequence[NodeTemplate], offerings: Offerings, nodes: NodeColumns, pods: PodColumns
 ) -> tuple[Ints, list[NodeTemplate]]:
     """Group the options by pool and by the topology labels that the pods' constraints use.
@@ -325,16 +329,16 @@ def _domains(
     ]
     distinct = list(dict.fromkeys(values))
     spare = []
-    for one in distinct:
-        alike = [template for template, other in zip(templates, values, strict=True) if other == one]
-        shared = set.intersection(*(set(template.labels.items()) for template in alike))
-        spare.append(replace(alike[0], labels=dict(sorted(shared))))
-    return np.array([distinct.index(one) for one in values], dtype=np.int64), spare
+    for domain in distinct:
+        members = [template for template, other in zip(templates, values, strict=True) if other == domain]
+        shared = set.intersection(*(set(template.labels.items()) for template in members))
+        spare.append(replace(members[0], labels=dict(sorted(shared))))
+    return np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare
 
 
 def _topology_keys(spec: PodSpec) -> set[str]:
     keys = {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
-    spread = {one.topology_key for one in spec.spread if one.hard}
+    spread = {constraint.topology_key for constraint in spec.spread if constraint.hard}
     if spread:
         # A spread constraint ignores nodes that the pod may not use, so these keys matter too.
         keys |= {key for key, _ in spec.node_selector}

@@ -14,18 +14,18 @@ from k8slab.application.node_autoscaling.running_pods import (
     MOVES,
     STAYS,
     UNSAFE,
-    Kinds,
-    PodKinds,
-    _controlled,
-    _labelled,
-    of_nodes,
+    DrainClassifier,
+    DrainStatuses,
+    _has_controller,
+    _has_label,
+    is_node_bound,
 )
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import PodColumns, with_room
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.engine.compiled import grouped
+from k8slab.policies.engine.compiled import group_equal_rows
 
 # Why a pod blocks its node, worded like Karpenter's events.
 BLOCKED_BY: Final = {
@@ -34,7 +34,7 @@ BLOCKED_BY: Final = {
 }
 
 
-class Burden(NamedTuple):
+class NodeDisruptionCosts(NamedTuple):
     """Per-node totals over the node's pods.
 
     pod_counts : int64[>= N]    number of pods to reschedule
@@ -42,12 +42,12 @@ class Burden(NamedTuple):
     is_blocked : bool[>= N]     whether a pod blocks disruption
     """
 
-    movers: Ints
+    pod_counts: Ints
     cost: npt.NDArray[np.float64]
-    is_held: npt.NDArray[np.bool_]
+    is_blocked: npt.NDArray[np.bool_]
 
 
-class DisruptedPods(PodKinds):
+class DisruptionClassifier(DrainClassifier):
     """Drain statuses by Karpenter's rules: pods with local storage and system pods do not block.
 
     stateful : maps pod rows to a mask of StatefulSet pods
@@ -55,89 +55,89 @@ class DisruptedPods(PodKinds):
 
     _cost: npt.NDArray[np.float64] = np.zeros(0)
     # Pods that are recreated only after they terminate, and node-bound pods that have do-not-disrupt.
-    _returns = _guards = np.zeros(0, dtype=np.bool_)
+    _recreated_later = _node_bound_blockers = np.zeros(0, dtype=np.bool_)
 
     def __init__(
         self,
         state: ClusterStatePort,
         daemons: Callable[[Ints], npt.NDArray[np.bool_]],
-        numbered: Callable[[Ints], npt.NDArray[np.bool_]],
+        stateful: Callable[[Ints], npt.NDArray[np.bool_]],
         *,
         bare_block: bool = True,
     ) -> None:
         super().__init__(state, daemons, bare_block=bare_block)
-        self._numbered = numbered
-        self._by_node, self._moved = PodsByNode(state), state.version
-        self._burden = Burden(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
+        self._is_stateful = stateful
+        self._by_node, self._index_version = PodsByNode(state), state.version
+        self._node_costs = NodeDisruptionCosts(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
         # The state version for which the node costs were computed.
-        self._summed: int | None = None
+        self._costs_version: int | None = None
 
-    def on(self, nodes: Ints) -> tuple[Ints, Ints]:
+    def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
-        if self._moved != self._state.version or self._summed is None:
-            self._by_node.move(self._state.record(self._moved))
-            self._moved = self._state.version
-        return self._by_node.on(nodes)
+        if self._index_version != self._state.version or self._costs_version is None:
+            self._by_node.apply_events(self._state.record(self._index_version))
+            self._index_version = self._state.version
+        return self._by_node.pods_on(nodes)
 
-    def movers(self, nodes: Ints) -> tuple[Ints, Ints]:
+    def reschedulable_pods(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the result of `pods_on` for only the pods that need another node if theirs is removed."""
-        rows, home = self.on(nodes)
-        move = self._move(rows)
-        return rows[move], home[move]
+        rows, node_index = self.pods_on(nodes)
+        reschedulable = self._is_reschedulable(rows)
+        return rows[reschedulable], node_index[reschedulable]
 
-    def _move(self, rows: Ints) -> npt.NDArray[np.bool_]:
+    def _is_reschedulable(self, rows: Ints) -> npt.NDArray[np.bool_]:
         # Most terminating pods already have a pending or running replacement.
-        kinds = self.owned_kinds(rows)
-        return np.asarray((kinds == MOVES) & ((self._state.pod_leaving[rows] == 0) | self._returns[rows]))
+        statuses = self.base_statuses(rows)
+        return np.asarray((statuses == MOVES) & ((self._state.pod_leaving[rows] == 0) | self._recreated_later[rows]))
 
-    def burden(self) -> Burden:
+    def node_costs(self) -> NodeDisruptionCosts:
         """Return the current per-node totals. Only nodes with new events are recomputed."""
         state, count = self._state, self._state.node_count
-        if self._summed == state.version:
-            return self._burden
-        nodes = np.arange(count) if self._summed is None else state.record(self._summed).places(state.pod_node)
+        if self._costs_version == state.version:
+            return self._node_costs
+        nodes = np.arange(count) if self._costs_version is None else state.record(self._costs_version).places(state.pod_node)
         nodes = np.array([*{*nodes.tolist()} - {-1}], dtype=np.int64)
-        rows, home = self.on(nodes)
-        move, old = self._move(rows), self._burden
-        burden = Burden(with_room(old.movers, count), with_room(old.cost, count), with_room(old.is_held, count))
-        burden.movers[nodes] = np.bincount(home[move], minlength=len(nodes))
-        burden.cost[nodes] = np.bincount(home[move], self._cost[rows[move]], len(nodes))
-        burden.is_held[nodes] = np.bincount(home[self.holds(rows) > STAYS], minlength=len(nodes))
-        self._burden, self._summed = burden, state.version
-        return burden
+        rows, node_index = self.pods_on(nodes)
+        reschedulable, old = self._is_reschedulable(rows), self._node_costs
+        costs = NodeDisruptionCosts(with_room(old.pod_counts, count), with_room(old.cost, count), with_room(old.is_blocked, count))
+        costs.pod_counts[nodes] = np.bincount(node_index[reschedulable], minlength=len(nodes))
+        costs.cost[nodes] = np.bincount(node_index[reschedulable], self._cost[rows[reschedulable]], len(nodes))
+        costs.is_blocked[nodes] = np.bincount(node_index[self.blocking_statuses(rows) > STAYS], minlength=len(nodes))
+        self._node_costs, self._costs_version = costs, state.version
+        return costs
 
-    def holds(self, rows: Ints) -> Kinds:
+    def blocking_statuses(self, rows: Ints) -> DrainStatuses:
         """Return `statuses`, but with UNSAFE for node-bound pods that have do-not-disrupt."""
-        kinds = self.kinds(rows)
-        kinds[self._guards[rows] & (self._state.pod_leaving[rows] == 0)] = UNSAFE
-        return kinds
+        statuses = self.statuses(rows)
+        statuses[self._node_bound_blockers[rows] & (self._state.pod_leaving[rows] == 0)] = UNSAFE
+        return statuses
 
-    def _judge(self, rows: Ints) -> Kinds:
+    def _classify(self, rows: Ints) -> DrainStatuses:
         pods = self._state.pod_columns(rows)
         self._cost = with_room(self._cost, self._state.pod_count)
-        self._cost[rows] = np.maximum(self._costs(pods), 0.0)
-        returns = (self._state.pod_owner[rows] < 0) | self._numbered(rows)
-        self._returns = np.concatenate([self._returns, returns])
-        kind: Kinds = np.zeros(len(rows), dtype=np.int8)
+        self._cost[rows] = np.maximum(self._eviction_costs(pods), 0.0)
+        recreated_later = (self._state.pod_owner[rows] < 0) | self._is_stateful(rows)
+        self._recreated_later = np.concatenate([self._recreated_later, recreated_later])
+        status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
         if self._bare_block:
-            kind[(self._state.pod_owner[rows] < 0) & ~_controlled(pods.specs)] = BARE
-        unsafe, stays = _labelled(pods, DO_NOT_DISRUPT, "true"), self._daemons(rows) | of_nodes(pods.specs)
-        self._guards = np.concatenate([self._guards, unsafe & stays])
-        kind[unsafe] = UNSAFE
-        kind[stays] = STAYS
-        return kind
+            status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
+        unsafe, stays = _has_label(pods, DO_NOT_DISRUPT, "true"), self._is_daemon(rows) | is_node_bound(pods.specs)
+        self._node_bound_blockers = np.concatenate([self._node_bound_blockers, unsafe & stays])
+        status[unsafe] = UNSAFE
+        status[stays] = STAYS
+        return status
 
-    def _costs(self, pods: PodColumns) -> npt.NDArray[np.float64]:
+    def _eviction_costs(self, pods: PodColumns) -> npt.NDArray[np.float64]:
         column = pods.labels.get(DELETION_COST)
         codes = np.full(len(pods), -1) if column is None else column.codes
-        costs = [0, *(_whole(value) for value in (column.values if column is not None else ()))]
-        asked = np.column_stack([codes + 1, pods.priority])
-        where, first = grouped(asked.astype(np.int64))
-        each = [eviction_cost(costs[code], priority) for code, priority in asked[first].tolist()]
-        return np.array(each, dtype=np.float64)[where]
+        costs = [0, *(_parse_deletion_cost(value) for value in (column.values if column is not None else ()))]
+        keys = np.column_stack([codes + 1, pods.priority])
+        inverse, first = group_equal_rows(keys.astype(np.int64))
+        unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]
+        return np.array(unique_costs, dtype=np.float64)[inverse]
 
 
-def _whole(text: str | None) -> int:
+def _parse_deletion_cost(text: str | None) -> int:
     """Parse a deletion cost. As upstream, a value that is not an integer counts as 0."""
     try:
         return int(text or 0)

@@ -19,14 +19,14 @@ from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
 WHEN_EMPTY: Final = "WhenEmpty"
 UNDERUTILIZED: Final = "WhenEmptyOrUnderutilized"
 BALANCED: Final = "Balanced"
-POLICIES: Final = (WHEN_EMPTY, UNDERUTILIZED, BALANCED)
+CONSOLIDATION_POLICIES: Final = (WHEN_EMPTY, UNDERUTILIZED, BALANCED)
 CAPACITY_TYPE: Final = "karpenter.sh/capacity-type"
 # An unreachable limit, small enough that adding real amounts to it does not overflow int64.
 UNLIMITED: Final = 2**61
 
 
 @dataclass(frozen=True, eq=False)
-class Pool:
+class PoolConfig:
     """The settings of a node pool. A duration of NEVER disables its feature.
 
     limits : int64[R]  UNLIMITED for a resource without a limit
@@ -58,13 +58,13 @@ class Offerings:
     pool: Ints
     kind: Ints
     spot: npt.NDArray[np.bool_]
-    room: Ints
+    available: Ints
     capacity: Ints
     price: npt.NDArray[np.float64]
     kinds: tuple[str, ...]
 
     @classmethod
-    def of(cls, provider: NodeProviderPort, pool_of: Sequence[int]) -> Offerings:
+    def from_provider(cls, provider: NodeProviderPort, pool_of: Sequence[int]) -> Offerings:
         """Build the options from a provider's groups. `pool_of` is the pool index of each group."""
         groups: tuple[ManagedGroup, ...] = provider.groups
         kinds = tuple(dict.fromkeys(group.kind for group in groups))
@@ -72,13 +72,13 @@ class Offerings:
             np.array(pool_of, dtype=np.int64),
             np.array([kinds.index(group.kind) for group in groups], dtype=np.int64),
             np.array([group.template.labels.get(CAPACITY_TYPE) == SPOT for group in groups], dtype=np.bool_),
-            np.ascontiguousarray(np.stack([group.template.room for group in groups])),
+            np.ascontiguousarray(np.stack([group.template.available for group in groups])),
             np.ascontiguousarray(np.stack([group.template.allocatable for group in groups])),
             np.array([group.price_per_hour for group in groups], dtype=np.float64),
             kinds,
         )
 
-    def told(self, options: npt.NDArray[np.bool_]) -> str:
+    def format_types(self, options: npt.NDArray[np.bool_]) -> str:
         """Format the instance types of these options, as in "general-4, general-8 and 3 more"."""
         names = list(dict.fromkeys(self.kinds[kind] for kind in self.kind[self.ranked(options)].tolist()))
         shown = ", ".join(names[:3])

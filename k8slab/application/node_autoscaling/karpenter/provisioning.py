@@ -9,13 +9,13 @@ import numpy as np
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder
 from k8slab.application.node_autoscaling.karpenter.launching import Launcher
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
-from k8slab.application.node_autoscaling.karpenter.reporting import Teller
-from k8slab.application.node_autoscaling.karpenter.simulation import LEAVING, NOWHERE, PENDING, TrialScheduler
+from k8slab.application.node_autoscaling.karpenter.reporting import DecisionRecorder
+from k8slab.application.node_autoscaling.karpenter.simulation import DRAINING, PENDING, UNPLACED, SchedulingSimulator
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
 
-_DESCRIBED = "didn't match the pod's tolerations or affinity"
+_NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "can't be had now"
 _LIMITS = "would exceed the pool's limits"
 
@@ -30,71 +30,71 @@ class Provisioner:
         self,
         state: ClusterStatePort,
         provider: NodeProviderPort,
-        trials: TrialScheduler,
+        simulator: SchedulingSimulator,
         launcher: Launcher,
         finder: CandidateFinder,
-        teller: Teller,
+        recorder: DecisionRecorder,
         offerings: Offerings,
-        most_ns: int,
+        batch_max_ns: int,
     ) -> None:
         self._state = state
         self._provider = provider
-        self._trials = trials
+        self._simulator = simulator
         self._launcher = launcher
         self._finder = finder
-        self._teller = teller
+        self._recorder = recorder
         self._offerings = offerings
-        self._most_ns = most_ns
-        self._last: tuple[int, bytes, bytes] = (-1, b"", b"")
-        self._promised: Ints = np.zeros(0, dtype=np.int64)
+        self._batch_max_ns = batch_max_ns
+        self._last_key: tuple[int, bytes, bytes] = (-1, b"", b"")
+        self._nominated_nodes: Ints = np.zeros(0, dtype=np.int64)
 
-    def provision(self, waiting: Ints, leaving: Ints, now_ns: int) -> None:
+    def provision(self, pending: Ints, draining: Ints, now_ns: int) -> None:
         """Simulate scheduling for these pods, launch the NodeClaims, and report the pods that do not fit."""
-        if not len(waiting) + len(leaving):
+        if not len(pending) + len(draining):
             return
         usable = self._launcher.usable(now_ns)
         key = (self._state.version, self._provider.upcoming().tobytes(), usable.tobytes())
-        if key != self._last:
+        if key != self._last_key:
             # An unchanged input would give the same plan.
-            self._last = key
-            self._plan(waiting, leaving, usable, now_ns)
+            self._last_key = key
+            self._plan(pending, draining, usable, now_ns)
         # In the best case, the nomination lasts until the nodes launched for the last batch are ready.
-        self._finder.nominate(self._promised, now_ns + max(2 * self._most_ns, 10 * 10**9))
+        self._finder.nominate(self._nominated_nodes, now_ns + max(2 * self._batch_max_ns, 10 * 10**9))
 
-    def _plan(self, waiting: Ints, leaving: Ints, usable: Mask, now_ns: int) -> None:
-        duty = np.repeat(np.array([PENDING, LEAVING], dtype=np.int8), (len(waiting), len(leaving)))
-        scene = self._trials.scene(np.concatenate([waiting, leaving]), duty, usable)
-        trial = self._trials.place(scene)
-        self._promised = np.unique(trial.node[trial.node >= 0])
-        for claim in trial.claims:
-            option, launched, refused = self._launcher.launch(claim.options, now_ns)
-            self._teller.refused(refused, now_ns)
+    def _plan(self, pending: Ints, draining: Ints, usable: Mask, now_ns: int) -> None:
+        role = np.repeat(np.array([PENDING, DRAINING], dtype=np.int8), (len(pending), len(draining)))
+        inputs = self._simulator.build_input(np.concatenate([pending, draining]), role, usable)
+        result = self._simulator.place(inputs)
+        self._nominated_nodes = np.unique(result.node[result.node >= 0])
+        for claim in result.claims:
+            option, launched, rejected = self._launcher.launch(claim.options, now_ns)
+            self._recorder.rejected(rejected, now_ns)
             if launched is None:
-                self._teller.none_left(claim, now_ns)
+                self._recorder.claim_failed(claim, now_ns)
             else:
-                told = f"the cheapest that can be had of {self._offerings.told(claim.options)}"
-                self._teller.launched(option, len(claim.pods), told, now_ns)
-        self._tell_unhelped(trial.pods[(trial.node == NOWHERE) & (trial.duty == PENDING)], usable, now_ns)
+                reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
+                self._recorder.launched(option, len(claim.pods), reason, now_ns)
+        self._report_unschedulable(result.pods[(result.node == UNPLACED) & (result.role == PENDING)], usable, now_ns)
 
-    def _tell_unhelped(self, pods: Ints, usable: Mask, now_ns: int) -> None:
+    def _report_unschedulable(self, pods: Ints, usable: Mask, now_ns: int) -> None:
         if not len(pods):
             return
-        classes = self._trials.class_of(pods)
+        classes = self._simulator.class_of(pods)
         for pod_class in np.unique(classes).tolist():
-            self._teller.unhelped(pods[classes == pod_class], self._why_not(pod_class, usable), now_ns)
+            self._recorder.unschedulable(pods[classes == pod_class], self._rejection_reason(pod_class, usable), now_ns)
 
-    def _why_not(self, pod_class: int, usable: Mask) -> str:
+    def _rejection_reason(self, pod_class: int, usable: Mask) -> str:
         """Summarize why the launch options reject a pod class, as in "3 Insufficient cpu"."""
-        request, room = self._trials.request[pod_class], self._offerings.room
-        described = self._trials.on_option(pod_class)
+        request, available = self._simulator.request[pod_class], self._offerings.available
+        matches = self._simulator.on_option(pod_class)
         counts: Counter[str] = Counter()
         for option in range(len(usable)):
-            short = np.flatnonzero((request > 0) & (request > room[option]))
-            if not described[option]:
-                counts[_DESCRIBED] += 1
+            short = np.flatnonzero((request > 0) & (request > available[option]))
+            if not matches[option]:
+                counts[_NO_MATCH] += 1
             elif len(short):
                 counts[f"Insufficient {self._state.schema.names[int(short[0])]}"] += 1
             else:
                 counts[_LIMITS if usable[option] else _UNAVAILABLE] += 1
-        ranked = sorted(counts.items(), key=lambda one: (-one[1], one[0]))
-        return f"no instance type would do: {', '.join(f'{count} {why}' for why, count in ranked)}"
+        ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
+        return f"no instance type would do: {', '.join(f'{count} {reason}' for reason, count in ranked)}"

@@ -7,49 +7,49 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 
 
-class Reasons:
+class KeepReasons:
     """Each node's reason in the current scan, and its last reported reason. Reasons are interned as IDs."""
 
     def __init__(self) -> None:
         self._texts = [""]
-        self._numbers = {"": 0}
-        self._said: list[tuple[Ints, Ints]] = []
-        self._told: Ints = np.zeros(0, dtype=np.int64)
+        self._ids = {"": 0}
+        self._recorded: list[tuple[Ints, Ints]] = []
+        self._reported: Ints = np.zeros(0, dtype=np.int64)
 
-    def number(self, text: str) -> int:
+    def intern(self, text: str) -> int:
         """Return the ID of a reason."""
-        found = self._numbers.setdefault(text, len(self._texts))
-        if found == len(self._texts):
+        reason_id = self._ids.setdefault(text, len(self._texts))
+        if reason_id == len(self._texts):
             self._texts.append(text)
-        return found
+        return reason_id
 
     def begin(self) -> None:
         """Start a new scan."""
-        self._said.clear()
+        self._recorded.clear()
 
-    def say(self, rows: Ints, why: str | Ints) -> None:
+    def record(self, rows: Ints, reason: str | Ints) -> None:
         """Record why these nodes are kept. `reason` is one text for all of them, or their IDs, int64[n]."""
-        self._said.append((rows, np.full(len(rows), self.number(why)) if isinstance(why, str) else why))
+        self._recorded.append((rows, np.full(len(rows), self.intern(reason)) if isinstance(reason, str) else reason))
 
-    def news(self) -> tuple[Ints, list[str]]:
+    def take_changed(self) -> tuple[Ints, list[str]]:
         """Return the nodes whose reason changed, in recording order, with the reasons. Mark them as reported."""
-        if not self._said:
+        if not self._recorded:
             return np.zeros(0, dtype=np.int64), []
-        rows, numbers = (np.concatenate(column) for column in zip(*self._said, strict=True))
+        rows, ids = (np.concatenate(column) for column in zip(*self._recorded, strict=True))
         self._grow(int(rows.max(initial=-1)) + 1)
-        last = np.zeros(len(self._told), dtype=np.int64)
-        last[rows] = numbers
-        new = rows[last[rows] != self._told[rows]]
-        _, first = np.unique(new, return_index=True)
-        new = new[np.sort(first)]
-        self._told[new] = last[new]
-        return new, [self._texts[number] for number in last[new].tolist()]
+        last = np.zeros(len(self._reported), dtype=np.int64)
+        last[rows] = ids
+        changed = rows[last[rows] != self._reported[rows]]
+        _, first = np.unique(changed, return_index=True)
+        changed = changed[np.sort(first)]
+        self._reported[changed] = last[changed]
+        return changed, [self._texts[reason_id] for reason_id in last[changed].tolist()]
 
     def forget(self, row: int) -> None:
         """Clear a node's last reported reason, so that its next reason is reported."""
-        if row < len(self._told):
-            self._told[row] = 0
+        if row < len(self._reported):
+            self._reported[row] = 0
 
     def _grow(self, nodes: int) -> None:
-        if nodes > len(self._told):
-            self._told = np.concatenate([self._told, np.zeros(max(nodes, 64), dtype=np.int64)])
+        if nodes > len(self._reported):
+            self._reported = np.concatenate([self._reported, np.zeros(max(nodes, 64), dtype=np.int64)])

@@ -7,21 +7,21 @@ from collections.abc import Sequence
 import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.candidates import Candidates
-from k8slab.application.node_autoscaling.karpenter.disruption import Command
+from k8slab.application.node_autoscaling.karpenter.disruption import DisruptionCommand
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
-from k8slab.application.node_autoscaling.karpenter.reasons import Reasons
-from k8slab.application.node_autoscaling.karpenter.simulation import Claim
+from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
+from k8slab.application.node_autoscaling.karpenter.simulation import NodeClaim
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 
 
-class Teller:
+class DecisionRecorder:
     """Writes to the event sink. A reason for a node or a pod is written again only when it changes."""
 
     def __init__(
         self, name: str, state: ClusterStatePort, sink: EventSinkPort, provider: NodeProviderPort, offerings: Offerings,
-        reasons: Reasons,
+        reasons: KeepReasons,
     ) -> None:  # fmt: skip
         self._name = name
         self._state = state
@@ -29,34 +29,34 @@ class Teller:
         self._provider = provider
         self._offerings = offerings
         self._reasons = reasons
-        self._unhelped: dict[int, str] = {}
+        self._reported: dict[int, str] = {}
 
     # -- scaling ----------------------------------------------------------------------------------
 
     def launched(self, option: int, pods: int, reason: str, now_ns: int) -> None:
         """Record that a node was requested."""
-        self._step("scale-up", option, pods, -1, reason, now_ns)
+        self._emit_scaling("scale-up", option, pods, -1, reason, now_ns)
 
-    def refused(self, options: Sequence[int], now_ns: int) -> None:
+    def rejected(self, options: Sequence[int], now_ns: int) -> None:
         """Record that the cloud rejected these options."""
         for option in options:
-            self._step("scale-up-failed", option, 0, -1, "the cloud has no such instance now", now_ns)
+            self._emit_scaling("scale-up-failed", option, 0, -1, "the cloud has no such instance now", now_ns)
 
-    def late(self, option: int, now_ns: int) -> None:
+    def timed_out(self, option: int, now_ns: int) -> None:
         """Record that a node did not join in time."""
-        self._step("scale-up-failed", option, 0, -1, "the node hasn't come in time", now_ns)
+        self._emit_scaling("scale-up-failed", option, 0, -1, "the node hasn't come in time", now_ns)
 
-    def none_left(self, claim: Claim, now_ns: int) -> None:
+    def claim_failed(self, claim: NodeClaim, now_ns: int) -> None:
         """Record that none of a NodeClaim's options could be launched."""
         reason = f"no instance type would do: {int(claim.options.sum())} can't be had now"
-        self.unhelped(claim.pods, reason, now_ns)
+        self.unschedulable(claim.pods, reason, now_ns)
 
     def removed(self, node: int, reason: str, now_ns: int) -> None:
         """Record that a node was removed."""
         self._reasons.forget(node)
-        self._step("removed", int(self._provider.group_of()[node]), 0, node, reason, now_ns)
+        self._emit_scaling("removed", int(self._provider.group_of()[node]), 0, node, reason, now_ns)
 
-    def _step(self, action: str, option: int, pods: int, node: int, reason: str, now_ns: int) -> None:
+    def _emit_scaling(self, action: str, option: int, pods: int, node: int, reason: str, now_ns: int) -> None:
         self._sink.emit(
             "node_scaling", time_ns=now_ns, autoscaler=self._name, action=action,
             group=self._provider.groups[option].name, nodes=1, pods=pods, node_row=node, reason=reason,
@@ -64,42 +64,42 @@ class Teller:
 
     # -- disruptions --------------------------------------------------------------------------------
 
-    def command(self, number: int, command: Command, decision: str, detail: str, now_ns: int) -> None:
+    def command(self, number: int, command: DisruptionCommand, decision: str, detail: str, now_ns: int) -> None:
         """Record that a command was executed, failed or became invalid."""
-        types = "" if command.options is None else self._offerings.told(command.options)
+        types = "" if command.options is None else self._offerings.format_types(command.options)
         nodes = command.nodes
-        self._disruption(
+        self._emit_disruption(
             number, command.method, command.reason, decision, nodes, command.savings, types, detail, now_ns
         )
         if decision in ("delete", "replace"):
-            self._going(nodes, f"{command.reason}: {command.method}", now_ns)
+            self._emit_scale_down(nodes, f"{command.reason}: {command.method}", now_ns)
 
     def expired(self, number: int, nodes: Candidates, now_ns: int) -> None:
         """Record that nodes expired."""
-        self._disruption(number, "expiration", "Expired", "delete", nodes, 0.0, "", "", now_ns)
-        self._going(nodes, "Expired", now_ns)
+        self._emit_disruption(number, "expiration", "Expired", "delete", nodes, 0.0, "", "", now_ns)
+        self._emit_scale_down(nodes, "Expired", now_ns)
 
-    def kept(self, found: Candidates, now_ns: int) -> None:
+    def kept(self, candidates: Candidates, now_ns: int) -> None:
         """Record the nodes whose reason for not being disrupted has changed."""
-        rows, why = self._reasons.news()
+        rows, details = self._reasons.take_changed()
         if not len(rows):
             return
         prices = self._offerings.price[self._provider.group_of()[rows]]
         cost = np.full(self._state.node_count, np.nan)
-        cost[found.rows] = found.cost
+        cost[candidates.rows] = candidates.cost
         self._sink.emit(
             "disruptions", time_ns=now_ns, autoscaler=self._name, command=-1, method="", reason="", decision="keep",
             node_row=rows, price_per_hour=prices, disruption_cost=cost[rows], savings_per_hour=0.0, replacement="",
-            detail=why,
+            detail=details,
         )  # fmt: skip
 
-    def _going(self, nodes: Candidates, reason: str, now_ns: int) -> None:
-        of = self._provider.group_of()
-        for node, pods in zip(nodes.rows.tolist(), nodes.movers.tolist(), strict=True):
+    def _emit_scale_down(self, nodes: Candidates, reason: str, now_ns: int) -> None:
+        groups = self._provider.group_of()
+        for node, pods in zip(nodes.rows.tolist(), nodes.pod_counts.tolist(), strict=True):
             action = "scale-down" if pods else "scale-down-empty"
-            self._step(action, int(of[node]), pods, node, reason, now_ns)
+            self._emit_scaling(action, int(groups[node]), pods, node, reason, now_ns)
 
-    def _disruption(
+    def _emit_disruption(
         self, number: int, method: str, reason: str, decision: str, nodes: Candidates, savings: float, types: str,
         detail: str, now_ns: int,
     ) -> None:  # fmt: skip
@@ -113,11 +113,11 @@ class Teller:
 
     # -- pods ---------------------------------------------------------------------------------------
 
-    def unhelped(self, pods: Ints, reason: str, now_ns: int) -> None:
+    def unschedulable(self, pods: Ints, reason: str, now_ns: int) -> None:
         """Record that no node could be launched for these pods."""
-        new = [row for row in pods.tolist() if self._unhelped.get(row) != reason]
+        new = [row for row in pods.tolist() if self._reported.get(row) != reason]
         if new:
-            self._unhelped.update(dict.fromkeys(new, reason))
+            self._reported.update(dict.fromkeys(new, reason))
             self._sink.emit(
                 "events", time_ns=now_ns, controller=self._name, event="FailedScheduling",
                 pod_row=np.array(new, dtype=np.int64), node_row=-1, detail=reason,

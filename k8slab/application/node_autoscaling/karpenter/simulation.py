@@ -9,36 +9,36 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.application.node_autoscaling.feasibility import Fits
-from k8slab.application.node_autoscaling.karpenter.nodes import Fleet
+from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
+from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import (
-    LEAVING,
-    MANY,
+    CLAIM_LIMIT,
+    DRAINING,
     MOVING,
     PENDING,
-    STUCK,
+    UNSCHEDULABLE,
     UPCOMING,
-    RelationalTrials,
+    RelationalSimulator,
 )
-from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, Pool
+from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, PoolConfig
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.kernels.node_autoscaling.node_claims_columns import Nodes, Options, Pods
+from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
 from k8slab.policies.policy import Policy
 
-Duty = npt.NDArray[np.int8]
-__all__ = ["LEAVING", "MOVING", "PENDING", "Claim", "Moves", "Scene", "Trial", "TrialScheduler"]
+Roles = npt.NDArray[np.int8]
+__all__ = ["DRAINING", "MOVING", "PENDING", "NodeClaim", "SchedulingSimulator", "SimulationInput", "SimulationResult", "SingleNodeSearch"]
 # Copies of the constants in kernels.node_claims, which is not imported until it is needed.
-DELETE, REPLACE, NO_ROOM, TOO_MANY, NOT_YET, TOO_DEAR = range(1, 7)
+DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(1, 7)
 # Targets of a pod that is not placed on an existing node.
-NOWHERE, COMING, ON_CLAIM = -1, -2, -3
+UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
 
 
 @dataclass(frozen=True, eq=False)
-class Claim:
+class NodeClaim:
     """A node to launch, with its launch options, bool[G], and the rows of its pods, int64[n]."""
 
     options: Mask
@@ -46,7 +46,7 @@ class Claim:
 
 
 @dataclass(frozen=True, eq=False)
-class Trial:
+class SimulationResult:
     """The result of a scheduling simulation.
 
     pods   : int64[P]  pod rows in scheduling order
@@ -56,13 +56,13 @@ class Trial:
     """
 
     pods: Ints
-    duty: Duty
+    role: Roles
     node: Ints
-    claims: tuple[Claim, ...]
+    claims: tuple[NodeClaim, ...]
 
 
 @dataclass(frozen=True, eq=False)
-class Scene:
+class SimulationInput:
     """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next is built.
 
     rows       : int64[P]  pod rows
@@ -71,20 +71,20 @@ class Scene:
     """
 
     rows: Ints
-    pods: Pods
-    nodes: Nodes
-    place: Ints
-    options: Options
-    slow: bool
+    pods: ClaimPods
+    nodes: ClaimNodes
+    position: Ints
+    options: LaunchOptions
+    relational: bool
 
     def allowed(self, pod_class: int) -> Mask:
         """Return which nodes pass the static filters for a pod class, bool[M]."""
         nodes = self.nodes
-        there = nodes.on_node[pod_class, nodes.row[: nodes.ready]]
-        return np.concatenate([there, nodes.on_new[pod_class, nodes.coming]])
+        existing = nodes.on_node[pod_class, nodes.row[: nodes.ready]]
+        return np.concatenate([existing, nodes.on_new[pod_class, nodes.upcoming]])
 
 
-class TrialScheduler:
+class SchedulingSimulator:
     """Builds simulation inputs and runs scheduling simulations on them.
 
     pools  : in order of precedence
@@ -96,81 +96,81 @@ class TrialScheduler:
         self,
         state: ClusterStatePort,
         provider: NodeProviderPort,
-        fleet: Fleet,
-        fits: Fits,
-        pools: Sequence[Pool],
+        node_index: SortedNodeIndex,
+        feasibility: FeasibilityCache,
+        pools: Sequence[PoolConfig],
         offerings: Offerings,
         marked: Callable[[], Mask],
         policy: Policy,
     ) -> None:
-        assert fits.relaxing is not None
-        self._relational = RelationalTrials(policy, state, provider, offerings, relaxing=fits.relaxing)
+        assert feasibility.relaxation is not None
+        self._relational = RelationalSimulator(policy, state, provider, offerings, relaxation=feasibility.relaxation)
         self._state = state
         self._provider = provider
-        self._fleet = fleet
-        self._fits = fits
+        self._node_index = node_index
+        self._feasibility = feasibility
         self._offerings = offerings
-        none = np.zeros((0, 0), dtype=np.bool_)
-        self._options = Options(
-            none, offerings.room, offerings.capacity, offerings.pool, offerings.price, np.zeros((0, 0), dtype=np.int64)
+        empty = np.zeros((0, 0), dtype=np.bool_)
+        self._options = LaunchOptions(
+            empty, offerings.available, offerings.capacity, offerings.pool, offerings.price, np.zeros((0, 0), dtype=np.int64)
         )
         self._marked = marked
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
-        self._keys = [state.schema.index(name) for name in (CPU, MEMORY)]
+        self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
         # The scheduling rank of each class: by CPU, then by memory, largest first.
-        self._turn: Ints = np.zeros(0, dtype=np.int64)
+        self._class_rank: Ints = np.zeros(0, dtype=np.int64)
 
     @property
     def request(self) -> Ints:
         """int64[C, R]: the request of each pod class."""
-        return self._fits.request
+        return self._feasibility.request
 
     def class_of(self, pods: Ints) -> Codes32:
         """Return the class of each of these pods, int32[n]."""
-        return self._fits.class_of(pods)
+        return self._feasibility.class_of(pods)
 
     def on_option(self, pod_class: int) -> Mask:
         """Return which options pass the static filters for a pod class, bool[G]."""
-        return np.asarray(self._fits.on_template[pod_class])
+        return np.asarray(self._feasibility.on_template[pod_class])
 
     # -- simulation inputs --------------------------------------------------------------------
 
-    def scene(self, pods: Ints, duty: Duty, usable: Mask) -> Scene:
+    def build_input(self, pods: Ints, role: Roles, usable: Mask) -> SimulationInput:
         """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
-        state, fits, fleet = self._state, self._fits, self._fleet
-        classes = fits.class_of(pods)
-        coming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
-        fleet.sync(len(coming))
-        there, last = fleet.by_name, state.node_count
-        fleet.free[last : last + len(coming)] = self._offerings.room[coming]
-        is_open = np.concatenate([(fits.is_open() & ~self._marked())[there], np.ones(len(coming), dtype=np.bool_)])
-        nodes = Nodes(
-            np.concatenate([there, np.arange(last, last + len(coming))]), len(there), coming, is_open, fleet.free,
-            fits.verdicts(), fits.on_template, fleet.start,
+        state, feasibility, node_index = self._state, self._feasibility, self._node_index
+        classes = feasibility.class_of(pods)
+        upcoming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
+        node_index.sync(len(upcoming))
+        existing, last = node_index.by_name, state.node_count
+        node_index.free[last : last + len(upcoming)] = self._offerings.available[upcoming]
+        is_open = np.concatenate([(feasibility.is_open() & ~self._marked())[existing], np.ones(len(upcoming), dtype=np.bool_)])
+        nodes = ClaimNodes(
+            np.concatenate([existing, np.arange(last, last + len(upcoming))]), len(existing), upcoming, is_open, node_index.free,
+            feasibility.matrix(), feasibility.on_template, node_index.start,
         )  # fmt: skip
-        options = self._options._replace(on_option=fits.on_template & usable, remaining=self._remaining())
-        asked = Pods(duty, classes, fits.request, (self._turns().take(classes) << 40) + pods)
-        slow = fits.any_relational(classes)
-        if not slow:
-            kernels.node_claims.first_rooms(asked, nodes)
-        return Scene(pods, asked, nodes, fleet.place, options, slow)
+        options = self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
+        pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
+        relational = feasibility.any_relational(classes)
+        if not relational:
+            kernels.node_claims.advance_starts(pod_arrays, nodes)
+        return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
 
-    def _turns(self) -> Ints:
+    def _class_ranks(self) -> Ints:
         """Return each class's rank, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
         request = self.request
-        if len(self._turn) < len(request):
-            _, turn = np.unique(-request[:, self._keys], axis=0, return_inverse=True)
-            self._turn = turn.reshape(-1).astype(np.int64)
-        return self._turn
+        if len(self._class_rank) < len(request):
+            _, rank = np.unique(-request[:, self._sort_resources], axis=0, return_inverse=True)
+            self._class_rank = rank.reshape(-1).astype(np.int64)
+        return self._class_rank
 
     def _remaining(self) -> Ints:
         """Return the unused limits of each pool, int64[K, R]. Upcoming nodes count, and marked nodes do not."""
         if not self._is_limited:
             return self._limits
-        offerings, sizes = self._offerings, self._fleet.sizes()
-        going = self._provider.group_of()[self._marked() & self._state.node_alive]
-        sizes = sizes - np.bincount(going[going >= 0], minlength=len(sizes))
+        offerings, sizes = self._offerings, self._node_index.sizes()
+        deleting = self._provider.group_of()[self._marked() & self._state.node_alive]
+        sizes = sizes - np.bincount(deleting[deleting >= 0], minlength=len(sizes))
         used = np.zeros_like(self._limits)
         np.add.at(used, offerings.pool, sizes[:, None] * offerings.capacity)
         return np.where(self._limits < UNLIMITED, self._limits - used, UNLIMITED)
@@ -179,93 +179,93 @@ class TrialScheduler:
         """Return whether the pool of these options already exceeds its limits."""
         return self._is_limited and bool((self._remaining()[self._offerings.pool[np.argmax(options)]] < 0).any())
 
-    def _relieved(self, scene: Scene, closed: Sequence[int]) -> Scene:
+    def _release_limits(self, inputs: SimulationInput, closed: Sequence[int]) -> SimulationInput:
         """Return a copy of the input in which these nodes do not count against their pools' limits."""
         if not self._is_limited or not len(closed):
-            return scene
-        offerings, remaining = self._offerings, scene.options.remaining.copy()
-        option = self._provider.group_of()[scene.nodes.row[list(closed)]]
+            return inputs
+        offerings, remaining = self._offerings, inputs.options.remaining.copy()
+        option = self._provider.group_of()[inputs.nodes.row[list(closed)]]
         option = option[option >= 0]
         np.add.at(remaining, offerings.pool[option], offerings.capacity[option])
-        return replace(scene, options=scene.options._replace(remaining=remaining))
+        return replace(inputs, options=inputs.options._replace(remaining=remaining))
 
     # -- simulations ---------------------------------------------------------------------------
 
-    def place(self, scene: Scene) -> Trial:
+    def place(self, inputs: SimulationInput) -> SimulationResult:
         """Simulate provisioning for all pods. Pods that do not fit stay unplaced."""
-        found = self._run(scene, np.arange(len(scene.rows)), (), strict=False, most=len(scene.rows))
-        assert found is not None
-        return found
+        result = self._run(inputs, np.arange(len(inputs.rows)), (), strict=False, max_claims=len(inputs.rows))
+        assert result is not None
+        return result
 
-    def without(self, scene: Scene, nodes: Ints, pods: Ints) -> Trial | None:
+    def simulate_removal(self, inputs: SimulationInput, nodes: Ints, pods: Ints) -> SimulationResult | None:
         """Simulate removing `nodes`, with at most one replacement. Return None if the pods do not fit.
 
         pods : int64[n]  indices into the input's pods: the pods of `nodes`, and those that every simulation includes
         """
-        return self._run(scene, pods, scene.place[nodes].tolist(), strict=True, most=1)
+        return self._run(inputs, pods, inputs.position[nodes].tolist(), strict=True, max_claims=1)
 
-    def _run(self, scene: Scene, pods: Ints, closed: Sequence[int], *, strict: bool, most: int) -> Trial | None:
-        queue, scene = pods[scene.pods.turn[pods].argsort()], self._relieved(scene, closed)
-        if scene.slow:
-            claims, target, left = self._by_policy(scene, queue, closed, strict=strict, most=most)
-            return None if claims < 0 else self._trial(scene, queue, target, left)
-        is_open = scene.nodes.is_open.copy()
+    def _run(self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int) -> SimulationResult | None:
+        queue, inputs = pods[inputs.pods.sort_key[pods].argsort()], self._release_limits(inputs, closed)
+        if inputs.relational:
+            claims, target, claim_options = self._run_relational(inputs, queue, closed, strict=strict, max_claims=max_claims)
+            return None if claims < 0 else self._build_result(inputs, queue, target, claim_options)
+        is_open = inputs.nodes.is_open.copy()
         is_open[list(closed)] = False
-        target = np.full(len(scene.rows), -1, dtype=np.int64)
-        left = np.zeros((most + 1, len(scene.options.pool)), dtype=np.bool_)
-        used = np.zeros((most + 1, self.request.shape[1]), dtype=np.int64)
+        target = np.full(len(inputs.rows), -1, dtype=np.int64)
+        claim_options = np.zeros((max_claims + 1, len(inputs.options.pool)), dtype=np.bool_)
+        used = np.zeros((max_claims + 1, self.request.shape[1]), dtype=np.int64)
         claims = kernels.node_claims.schedule(
-            queue, strict, scene.pods, scene.nodes._replace(is_open=is_open), scene.options, most, target, left, used,
-            np.zeros(most + 1, dtype=np.int64),
+            queue, strict, inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options, max_claims, target, claim_options, used,
+            np.zeros(max_claims + 1, dtype=np.int64),
         )  # fmt: skip
-        return None if claims < 0 else self._trial(scene, queue, target, left[:claims])
+        return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
 
-    def _by_policy(
-        self, scene: Scene, queue: Ints, closed: Sequence[int], *, strict: bool, most: int
+    def _run_relational(
+        self, inputs: SimulationInput, queue: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
-        return self._relational.run(scene, queue, self._marked(), closed, strict=strict, most=most)
+        return self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
 
-    def _trial(self, scene: Scene, queue: Ints, target: Ints, left: Mask) -> Trial:
-        mine, count = target[queue], len(scene.nodes.row)
-        node = np.full(len(queue), NOWHERE, dtype=np.int64)
-        there = (mine >= 0) & (mine < count)
-        node[there] = np.where(mine[there] < scene.nodes.ready, scene.nodes.row[mine[there]], COMING)
-        node[mine >= count] = ON_CLAIM
-        pods = scene.rows[queue]
-        claims = [Claim(left[k].copy(), pods[mine == count + k]) for k in range(len(left))]
-        return Trial(pods, scene.pods.duty[queue], node, tuple(claims))
+    def _build_result(self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask) -> SimulationResult:
+        targets, count = target[queue], len(inputs.nodes.row)
+        node = np.full(len(queue), UNPLACED, dtype=np.int64)
+        on_node = (targets >= 0) & (targets < count)
+        node[on_node] = np.where(targets[on_node] < inputs.nodes.ready, inputs.nodes.row[targets[on_node]], ON_UPCOMING)
+        node[targets >= count] = ON_CLAIM
+        pods = inputs.rows[queue]
+        claims = [NodeClaim(claim_options[k].copy(), pods[targets == count + k]) for k in range(len(claim_options))]
+        return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
 
-    def first_move(self, scene: Scene, moves: Moves, begin: int) -> int:
+    def find_consolidatable(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
         """Return the first consolidatable candidate from `begin` on, or the number of candidates.
 
         The outcomes are written to `search`.
         """
-        if scene.slow:
-            return self._first_move_by_policy(scene, moves, begin)
-        found: int = kernels.node_claims.first_move(
-            begin, moves.nodes, moves.price, moves.option, moves.head, moves.pods, moves.base, scene.pods, scene.nodes,
-            scene.options, moves.outcome, moves.target, moves.left,
+        if inputs.relational:
+            return self._find_with_plugins(inputs, search, begin)
+        result: int = kernels.node_claims.find_consolidatable(
+            begin, search.nodes, search.price, search.option, search.head, search.pods, search.base, inputs.pods, inputs.nodes,
+            inputs.options, search.outcome, search.target, search.claim_options,
         )  # fmt: skip
-        return found
+        return result
 
-    def _first_move_by_policy(self, scene: Scene, moves: Moves, begin: int) -> int:
-        for n in range(begin, len(moves.nodes)):
-            pods = np.concatenate([moves.base, moves.pods[moves.head[n] : moves.head[n + 1]]])
-            queue = pods[scene.pods.turn[pods].argsort()]
-            closed = [int(moves.nodes[n])]
-            claims, _, left = self._by_policy(self._relieved(scene, closed), queue, closed, strict=True, most=1)
+    def _find_with_plugins(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
+        for n in range(begin, len(search.nodes)):
+            pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
+            queue = pods[inputs.pods.sort_key[pods].argsort()]
+            closed = [int(search.nodes[n])]
+            claims, _, claim_options = self._run_relational(self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1)
             if claims >= 0:
-                cheaper = claims == 0 or bool((scene.options.price[left[0]] < moves.price[n]).any())
-                moves.outcome[n] = (REPLACE if claims else DELETE) if cheaper else TOO_DEAR
+                cheaper = claims == 0 or bool((inputs.options.price[claim_options[0]] < search.price[n]).any())
+                search.outcome[n] = (REPLACE if claims else DELETE) if cheaper else TOO_EXPENSIVE
                 if cheaper:
                     return n
             else:
-                moves.outcome[n] = {STUCK: NO_ROOM, MANY: TOO_MANY, UPCOMING: NOT_YET}[claims]
-        return len(moves.nodes)
+                search.outcome[n] = {UNSCHEDULABLE: NO_CAPACITY, CLAIM_LIMIT: MULTIPLE_CLAIMS, UPCOMING: NEEDS_UPCOMING}[claims]
+        return len(search.nodes)
 
 
 @dataclass(frozen=True, eq=False)
-class Moves:
+class SingleNodeSearch:
     """The arrays of a single-node consolidation search. The `node_claims` kernel documents them."""
 
     nodes: Ints
@@ -276,19 +276,19 @@ class Moves:
     base: Ints
     outcome: npt.NDArray[np.int8]
     target: Ints
-    left: Mask
+    claim_options: Mask
 
     @classmethod
-    def of(cls, scene: Scene, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, home: Ints) -> Moves:
+    def create(cls, inputs: SimulationInput, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, node_index: Ints) -> SingleNodeSearch:
         """Build the arrays for these candidates.
 
         node_index : int64[P]  each pod's candidate, in ascending order; -1 for pods that every simulation includes
         """
-        head = np.bincount(home + 1, minlength=len(node_rows) + 1).cumsum()
+        head = np.bincount(node_index + 1, minlength=len(node_rows) + 1).cumsum()
         base = int(head[0])
         return cls(
-            scene.place[node_rows], price, option, head - base, np.arange(base, len(home)),
-            scene.pods.turn[:base].argsort(),
-            np.zeros(len(node_rows), dtype=np.int8), np.full(len(home), -1, dtype=np.int64),
-            np.zeros((2, len(scene.options.pool)), dtype=np.bool_),
+            inputs.position[node_rows], price, option, head - base, np.arange(base, len(node_index)),
+            inputs.pods.sort_key[:base].argsort(),
+            np.zeros(len(node_rows), dtype=np.int8), np.full(len(node_index), -1, dtype=np.int64),
+            np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),
         )  # fmt: skip

@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptedPods
+from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import STAYS
 from k8slab.domain.columns import NEVER, Taint
@@ -26,7 +26,7 @@ STUCK_NS: Final = 60 * SECOND_NS
 
 
 @dataclass
-class _Going:
+class _TerminatingNode:
     node: int
     reason: str
     since_ns: int
@@ -34,21 +34,21 @@ class _Going:
     next_ns: int
     drained: bool = False
     # Since when the node has had only terminating and node-bound pods.
-    leaving_ns: int = NEVER
+    evicted_ns: int = NEVER
 
 
-class Termination:
+class NodeTerminator:
     """Marks nodes for deletion, drains them and terminates them."""
 
     def __init__(
-        self, state: ClusterStatePort, provider: NodeProviderPort, evictor: Evictor, pods: DisruptedPods
+        self, state: ClusterStatePort, provider: NodeProviderPort, evictor: Evictor, pods: DisruptionClassifier
     ) -> None:
         self._state = state
         self._provider = provider
         self._evictor = evictor
         self._pods = pods
         self._is_marked: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
-        self._going: dict[int, _Going] = {}
+        self._terminating: dict[int, _TerminatingNode] = {}
         self._next_ns: int | None = None
 
     def marked(self) -> npt.NDArray[np.bool_]:
@@ -76,7 +76,7 @@ class Termination:
         """Start to drain and terminate a node. After `grace_ns`, its remaining pods are force-deleted."""
         self.mark(node)
         force_ns = NEVER if grace_ns == NEVER else now_ns + grace_ns
-        self._going.setdefault(node, _Going(node, reason, now_ns, force_ns, now_ns))
+        self._terminating.setdefault(node, _TerminatingNode(node, reason, now_ns, force_ns, now_ns))
         self._next_ns = now_ns
 
     def next_ns(self) -> int | None:
@@ -86,32 +86,32 @@ class Termination:
         """Advance the terminations that are due. Return the removed nodes with their disruption reasons."""
         if self._next_ns is None or self._next_ns > now_ns:
             return []
-        due = [one for one in self._going.values() if one.next_ns <= now_ns]
-        gone = [one for one in due if self._go_on(one, now_ns)]
-        for one in gone:
-            del self._going[one.node]
-            self._is_marked[one.node] = False
-        self._next_ns = min((one.next_ns for one in self._going.values()), default=None)
-        return [(one.node, one.reason) for one in gone]
+        due = [entry for entry in self._terminating.values() if entry.next_ns <= now_ns]
+        removed = [entry for entry in due if self._advance(entry, now_ns)]
+        for entry in removed:
+            del self._terminating[entry.node]
+            self._is_marked[entry.node] = False
+        self._next_ns = min((entry.next_ns for entry in self._terminating.values()), default=None)
+        return [(entry.node, entry.reason) for entry in removed]
 
-    def _go_on(self, one: _Going, now_ns: int) -> bool:
+    def _advance(self, entry: _TerminatingNode, now_ns: int) -> bool:
         state = self._state
-        if not state.node_alive[one.node]:
+        if not state.node_alive[entry.node]:
             return True
-        rows = state.pods_on(one.node)
-        kinds = self._pods.kinds(rows)
+        rows = state.pods_on(entry.node)
+        statuses = self._pods.statuses(rows)
         # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
-        held = rows[(kinds != STAYS) | (state.pod_leaving[rows] != 0)]
-        one.leaving_ns = min(one.leaving_ns, now_ns) if (kinds == STAYS).all() else NEVER
-        if not len(held) or now_ns - one.leaving_ns > self._evictor.grace_ns + STUCK_NS:
-            self._evictor.forget(one.node)
-            self._provider.terminate(one.node, now_ns)
+        remaining = rows[(statuses != STAYS) | (state.pod_leaving[rows] != 0)]
+        entry.evicted_ns = min(entry.evicted_ns, now_ns) if (statuses == STAYS).all() else NEVER
+        if not len(remaining) or now_ns - entry.evicted_ns > self._evictor.grace_ns + STUCK_NS:
+            self._evictor.forget(entry.node)
+            self._provider.terminate(entry.node, now_ns)
             return True
-        if now_ns >= one.force_ns:
-            self._evictor.delete(held, one.reason, now_ns, grace_ns=0)
-        elif not one.drained and not (kinds > STAYS).any():
+        if now_ns >= entry.force_ns:
+            self._evictor.delete(remaining, entry.reason, now_ns, grace_ns=0)
+        elif not entry.drained and not (statuses > STAYS).any():
             # The drain starts only when no blocking pod remains.
-            one.drained = True
-            self._evictor.drain(one.node, one.reason, now_ns)
-        one.next_ns = now_ns + POLL_NS if one.force_ns <= now_ns else min(now_ns + POLL_NS, one.force_ns)
+            entry.drained = True
+            self._evictor.drain(entry.node, entry.reason, now_ns)
+        entry.next_ns = now_ns + POLL_NS if entry.force_ns <= now_ns else min(now_ns + POLL_NS, entry.force_ns)
         return False

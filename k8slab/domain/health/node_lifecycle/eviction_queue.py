@@ -52,7 +52,7 @@ class EvictionQueue:
         self._limiter = TokenBucket(rate_per_s)
         self._due: dict[str, tuple[int, int]] = {}  # name -> (due time, sequence number)
         self._known: set[str] = set()
-        self._numbers = 0
+        self._sequence = 0
 
     @property
     def rate_per_s(self) -> float:
@@ -68,7 +68,7 @@ class EvictionQueue:
         if name in self._known:
             return False
         self._known.add(name)
-        self._wait(name, now_ns)
+        self._enqueue(name, now_ns)
         return True
 
     def remove(self, name: str) -> bool:
@@ -101,7 +101,7 @@ class EvictionQueue:
         token_ns = self._limiter.next_ns(now_ns) if self._due else None
         return None if token_ns is None else max(token_ns, min(due for due, _ in self._due.values()))
 
-    def hand_out(self, accept: Callable[[str], bool], now_ns: int, retry_after_ns: int = 0) -> list[str]:
+    def process_due(self, accept: Callable[[str], bool], now_ns: int, retry_after_ns: int = 0) -> list[str]:
         """Pass the due names to `accept`, in order, while tokens last. Return the names passed.
 
         A rejected name is queued again after `retry_after_ns` plus one nanosecond, so that it is not offered twice in
@@ -115,9 +115,9 @@ class EvictionQueue:
             offered.append(name)
             del self._due[name]
             if not accept(name):
-                self._wait(name, now_ns + retry_after_ns + 1)
+                self._enqueue(name, now_ns + retry_after_ns + 1)
         return offered
 
-    def _wait(self, name: str, due_ns: int) -> None:
-        self._numbers += 1
-        self._due[name] = (due_ns, self._numbers)
+    def _enqueue(self, name: str, due_ns: int) -> None:
+        self._sequence += 1
+        self._due[name] = (due_ns, self._sequence)

@@ -20,7 +20,7 @@ STATUS_UNKNOWN: Final = "NodeStatusUnknown"
 
 
 @dataclass(frozen=True)
-class NodeSight:
+class NodeObservation:
     """The fields of a node that the controller reads in one pass.
 
     ready            : "True", "False" or "Unknown"; None if the node never posted a status
@@ -67,31 +67,31 @@ class NodeMonitor:
     startup_grace_ns: int = STARTUP_GRACE_NS
 
     def observe(
-        self, sight: NodeSight, remembered: NodeHealth | None, now_ns: int
+        self, observation: NodeObservation, previous: NodeHealth | None, now_ns: int
     ) -> tuple[NodeHealth, HealthChange | None]:
         """Check one node. Return its updated health record and the condition change, if any.
 
         Ready becomes Unknown when now > probe time + grace period, strictly. A node that never posted a status is
         dated by its creation time and gets the startup grace period.
         """
-        health = _heard(sight, remembered, now_ns)
-        grace_ns = self.startup_grace_ns if sight.ready is None else self.grace_ns
-        if now_ns <= health.probe_ns + grace_ns or sight.ready == "Unknown":
+        health = _update_health(observation, previous, now_ns)
+        grace_ns = self.startup_grace_ns if observation.ready is None else self.grace_ns
+        if now_ns <= health.probe_ns + grace_ns or observation.ready == "Unknown":
             return health, None
-        if sight.ready is None:
+        if observation.ready is None:
             return health, HealthChange(NEVER_UPDATED, pods_not_ready=False)
-        return health, HealthChange(STATUS_UNKNOWN, pods_not_ready=sight.ready == "True")
+        return health, HealthChange(STATUS_UNKNOWN, pods_not_ready=observation.ready == "True")
 
 
-def _heard(sight: NodeSight, remembered: NodeHealth | None, now_ns: int) -> NodeHealth:
-    if remembered is None:
-        probe_ns = sight.created_ns if sight.ready is None else now_ns
-        health = NodeHealth(sight.heartbeat_ns, None, probe_ns)
-    elif sight.heartbeat_ns not in (None, remembered.heartbeat_ns):
-        health = replace(remembered, heartbeat_ns=sight.heartbeat_ns, probe_ns=now_ns)
+def _update_health(observation: NodeObservation, previous: NodeHealth | None, now_ns: int) -> NodeHealth:
+    if previous is None:
+        probe_ns = observation.created_ns if observation.ready is None else now_ns
+        health = NodeHealth(observation.heartbeat_ns, None, probe_ns)
+    elif observation.heartbeat_ns not in (None, previous.heartbeat_ns):
+        health = replace(previous, heartbeat_ns=observation.heartbeat_ns, probe_ns=now_ns)
     else:
-        health = replace(remembered, heartbeat_ns=sight.heartbeat_ns)  # a removed status is not a heartbeat
-    renewed_ns, known_ns = sight.lease_renewed_ns, health.lease_renewed_ns
+        health = replace(previous, heartbeat_ns=observation.heartbeat_ns)  # a removed status is not a heartbeat
+    renewed_ns, known_ns = observation.lease_renewed_ns, health.lease_renewed_ns
     if renewed_ns is not None and (known_ns is None or known_ns < renewed_ns):
         health = replace(health, lease_renewed_ns=renewed_ns, probe_ns=now_ns)
     return health

@@ -31,10 +31,10 @@ def no_schedule_taints(
     >>> no_schedule_taints({"Ready": "Unknown"}, [])
     [Taint(key='node.kubernetes.io/unreachable', value='', effect='NoSchedule')]
     """
-    told = [keys[conditions[kind]] for kind, keys in CONDITION_TAINTS.items() if conditions.get(kind) in keys]
-    wanted = [*told, *([UNSCHEDULABLE] if unschedulable else [])]
+    condition_keys = [keys[conditions[kind]] for kind, keys in CONDITION_TAINTS.items() if conditions.get(kind) in keys]
+    desired_keys = [*condition_keys, *([UNSCHEDULABLE] if unschedulable else [])]
     kept = [taint for taint in taints if not (taint.effect == "NoSchedule" and taint.key in _MANAGED)]
-    return [*kept, *(Taint(key, "", "NoSchedule") for key in wanted)]
+    return [*kept, *(Taint(key, "", "NoSchedule") for key in desired_keys)]
 
 
 def no_execute_taints(ready: str, taints: Iterable[Taint]) -> list[Taint]:
@@ -43,9 +43,9 @@ def no_execute_taints(ready: str, taints: Iterable[Taint]) -> list[Taint]:
     The controller removes or swaps this taint immediately. It adds the first one through the zone's rate-limited
     queue (see `eviction_queue`).
     """
-    wanted = CONDITION_TAINTS["Ready"].get(ready)
+    desired_key = CONDITION_TAINTS["Ready"].get(ready)
     kept = [taint for taint in taints if not (taint.effect == "NoExecute" and taint.key in (NOT_READY, UNREACHABLE))]
-    return [*kept, *([Taint(wanted, "", "NoExecute")] if wanted is not None else [])]
+    return [*kept, *([Taint(desired_key, "", "NoExecute")] if desired_key is not None else [])]
 
 
 def excluded_from_disruption(labels: Mapping[str, str]) -> bool:

@@ -35,8 +35,8 @@ class EvictionTimer:
 def default_tolerations(*, daemon_set: bool = False) -> tuple[TimedToleration, TimedToleration]:
     """Return the default not-ready and unreachable tolerations: 300 s, or forever for DaemonSets."""
     seconds = None if daemon_set else DEFAULT_TOLERATION_SECONDS
-    kinds = [Toleration(key, "Exists", "", "NoExecute") for key in (NOT_READY, UNREACHABLE)]
-    return TimedToleration(kinds[0], seconds), TimedToleration(kinds[1], seconds)
+    defaults = [Toleration(key, "Exists", "", "NoExecute") for key in (NOT_READY, UNREACHABLE)]
+    return TimedToleration(defaults[0], seconds), TimedToleration(defaults[1], seconds)
 
 
 def admitted_tolerations(tolerations: Tolerations, *, daemon_set: bool = False) -> list[TimedToleration]:
@@ -45,13 +45,13 @@ def admitted_tolerations(tolerations: Tolerations, *, daemon_set: bool = False) 
     >>> [timed.toleration_seconds for timed in admitted_tolerations((Toleration(NOT_READY, "Exists", seconds=5),))]
     [5, 300]
     """
-    own = [TimedToleration(toleration, toleration.seconds) for toleration in tolerations]
+    declared = [TimedToleration(toleration, toleration.seconds) for toleration in tolerations]
     missing = [
         default
         for default in default_tolerations(daemon_set=daemon_set)
         if not any(t.key in ("", default.toleration.key) and t.effect in ("", "NoExecute") for t in tolerations)
     ]
-    return [*own, *missing]
+    return [*declared, *missing]
 
 
 def min_toleration_seconds(seconds: Iterable[int | None]) -> int | None:
@@ -60,9 +60,9 @@ def min_toleration_seconds(seconds: Iterable[int | None]) -> int | None:
     >>> min_toleration_seconds([None, 30, 60]), min_toleration_seconds([None]), min_toleration_seconds([])
     (30, None, 0)
     """
-    every = list(seconds)
-    finite = [value for value in every if value is not None]
-    if not every:
+    values = list(seconds)
+    finite = [value for value in values if value is not None]
+    if not values:
         return 0
     return max(0, min(finite)) if finite else None
 
@@ -71,10 +71,10 @@ def used_tolerations(taints: Iterable[Taint], tolerations: Sequence[TimedTolerat
     """Return the first matching toleration for each taint, or None if a taint is not tolerated."""
     used = []
     for taint in taints:
-        found = next((timed for timed in tolerations if timed.toleration.tolerates(taint)), None)
-        if found is None:
+        match = next((timed for timed in tolerations if timed.toleration.tolerates(taint)), None)
+        if match is None:
             return None
-        used.append(found)
+        used.append(match)
     return used
 
 

@@ -55,7 +55,7 @@ class EvictionRates:
     secondary: float = 0.01
     large_cluster_size: int = LARGE_CLUSTER_SIZE
 
-    def of_zone(self, state: ZoneState, nodes: int, *, all_zones_full: bool = False) -> float:
+    def for_zone(self, state: ZoneState, nodes: int, *, all_zones_full: bool = False) -> float:
         """Return the rate for a zone with `nodes` nodes; 0 stops tainting."""
         if all_zones_full:
             return 0.0
@@ -94,7 +94,7 @@ def zone_state(ready: int, not_ready: int, unhealthy_zone_threshold: float = UNH
     return ZoneState.NORMAL
 
 
-def disrupt(
+def evaluate_zones(
     counts: Mapping[str, tuple[int, int]],
     before: Mapping[str, ZoneState],
     rates: EvictionRates,
@@ -117,7 +117,7 @@ def disrupt(
     elif was_full and not all_full:
         step = DisruptionStep.LEFT
     changed = {
-        zone: rates.of_zone(state, sum(counts[zone]), all_zones_full=all_full)
+        zone: rates.for_zone(state, sum(counts[zone]), all_zones_full=all_full)
         for zone, state in states.items()
         if step is not DisruptionStep.NONE or before.get(zone) is not state
     }

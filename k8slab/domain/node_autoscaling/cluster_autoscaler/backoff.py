@@ -18,7 +18,7 @@ RESET_NS: Final = 3 * 3600 * SECOND_NS
 
 
 @dataclass
-class _Entry:
+class _BackoffEntry:
     duration_ns: int
     until_ns: int
     failed_ns: int
@@ -38,29 +38,29 @@ class GroupBackoff:
         self._initial_ns = initial_ns
         self._max_ns = max_ns
         self._reset_ns = reset_ns
-        self._groups: dict[str, _Entry] = {}
+        self._groups: dict[str, _BackoffEntry] = {}
 
-    def failed(self, group: str, now_ns: int) -> int:
+    def record_failure(self, group: str, now_ns: int) -> int:
         """Record a failed scale-up and return the time at which the group's backoff ends."""
-        self.forget_old(now_ns)
-        known = self._groups.get(group)
+        self.remove_stale(now_ns)
+        entry = self._groups.get(group)
         duration_ns = self._initial_ns
-        if known is not None:
-            over = known.until_ns < now_ns
-            duration_ns = min(2 * known.duration_ns, self._max_ns) if over else known.duration_ns
-        self._groups[group] = _Entry(duration_ns, now_ns + duration_ns, now_ns)
+        if entry is not None:
+            expired = entry.until_ns < now_ns
+            duration_ns = min(2 * entry.duration_ns, self._max_ns) if expired else entry.duration_ns
+        self._groups[group] = _BackoffEntry(duration_ns, now_ns + duration_ns, now_ns)
         return now_ns + duration_ns
 
-    def holds(self, group: str, now_ns: int) -> bool:
+    def is_backed_off(self, group: str, now_ns: int) -> bool:
         """Return whether the group is in backoff."""
-        known = self._groups.get(group)
-        return known is not None and now_ns <= known.until_ns
+        entry = self._groups.get(group)
+        return entry is not None and now_ns <= entry.until_ns
 
-    def succeeded(self, group: str) -> None:
+    def record_success(self, group: str) -> None:
         """Reset the group's backoff after a successful scale-up."""
         self._groups.pop(group, None)
 
-    def forget_old(self, now_ns: int) -> None:
+    def remove_stale(self, now_ns: int) -> None:
         """Drop entries whose last failure is older than the reset timeout."""
-        for group in [name for name, one in self._groups.items() if one.failed_ns + self._reset_ns < now_ns]:
+        for group in [name for name, entry in self._groups.items() if entry.failed_ns + self._reset_ns < now_ns]:
             del self._groups[group]

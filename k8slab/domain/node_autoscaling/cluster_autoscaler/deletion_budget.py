@@ -57,32 +57,32 @@ def crop_to_budget(
     drain_in_progress: int = 0,
 ) -> Deletions:
     """Select the nodes to delete now. Each group may appear at most once in `empty` and once in `drain`."""
-    left = _Left(
+    remaining = _RemainingBudget(
         budget.max_scale_down_parallelism - empty_in_progress - drain_in_progress,
         budget.max_drain_parallelism - drain_in_progress,
     )
     chosen = Deletions([], [])
     draining = {group.group: group for group in drain if group.group in atomic}
     for group in empty:
-        if group.group in atomic and not left.take_atomic(
+        if group.group in atomic and not remaining.take_atomic(
             group, draining.get(group.group), atomic[group.group], chosen
         ):
             break
     # From here on, drained nodes count against both limits.
-    left.drain = min(left.all, left.drain)
+    remaining.drain = min(remaining.all, remaining.drain)
     with_empty = {group.group for group in empty}
     for group in drain:
-        wanted = group.group in atomic and group.group not in with_empty
-        if wanted and not left.take_atomic(None, group, atomic[group.group], chosen):
+        drain_only = group.group in atomic and group.group not in with_empty
+        if drain_only and not remaining.take_atomic(None, group, atomic[group.group], chosen):
             break
-    left.all -= _crop(chosen.empty, [group for group in empty if group.group not in atomic], left.all)
-    left.drain = min(left.all, left.drain)
-    _crop(chosen.drain, [group for group in drain if group.group not in atomic], left.drain)
+    remaining.all -= _crop(chosen.empty, [group for group in empty if group.group not in atomic], remaining.all)
+    remaining.drain = min(remaining.all, remaining.drain)
+    _crop(chosen.drain, [group for group in drain if group.group not in atomic], remaining.drain)
     return chosen
 
 
 @dataclass
-class _Left:
+class _RemainingBudget:
     """The remaining budget for all deletions and for drains."""
 
     all: int
@@ -96,8 +96,8 @@ class _Left:
         drained = len(drain.nodes) if drain is not None else 0
         nodes = drained + (len(empty.nodes) if empty is not None else 0)
         if self.all < nodes or self.drain < drained:
-            spent = self.all <= 0 or (drained > 0 and self.drain <= 0)
-            if spent or not self.may_overflow:
+            exhausted = self.all <= 0 or (drained > 0 and self.drain <= 0)
+            if exhausted or not self.may_overflow:
                 return False
         if nodes not in (group.target_size, group.registered):
             return True
@@ -111,11 +111,11 @@ class _Left:
 
 def _crop(chosen: list[GroupNodes], groups: Sequence[GroupNodes], budget: int) -> int:
     """Append nodes to `chosen` until the budget is used up, and return the number appended."""
-    left = budget
+    remaining = budget
     for group in groups:
-        if left < 1:
+        if remaining < 1:
             break
-        taken = group.nodes[:left]
+        taken = group.nodes[:remaining]
         chosen.append(GroupNodes(group.group, taken))
-        left -= len(taken)
-    return budget - left
+        remaining -= len(taken)
+    return budget - remaining

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import EstimationLimiter
-from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import HOSTNAME, NodeShape, PodShape, Snapshot
+from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import HOSTNAME, EstimatorSnapshot, NodeShape, PodShape
 
 
 @dataclass(frozen=True)
@@ -79,14 +79,14 @@ def fastpath_group(groups: Iterable[PodGroup], node: NodeShape) -> int:
     The group that saves the most attempts, pods - pods // nodes, wins; the later one on a tie.
     Groups with a topology spread constraint, hard or soft, do not qualify.
     """
-    best, most = -1, -1
+    best, most_saved = -1, -1
     for number, group in enumerate(groups):
         if group.pod.spread or not group.count:
             continue
         nodes = _nodes_for_total_request(group, node)
         saved = group.count - group.count // nodes
-        if saved >= most:
-            best, most = number, saved
+        if saved >= most_saved:
+            best, most_saved = number, saved
     return best
 
 
@@ -108,28 +108,28 @@ class _Packing:
     full: bool = False
 
     def __post_init__(self) -> None:
-        self.snapshot = Snapshot()
+        self.snapshot = EstimatorSnapshot()
         for name, shape in self.existing.items():
             self.snapshot.add(name, shape)
 
     def pack(self, group: PodGroup, workload: int) -> int:
         """Place as many pods of a group as possible, and return their number."""
         placed = 0
-        while placed < group.count and self._placed_on_any(group.pod, workload, self.added):
+        while placed < group.count and self._try_nodes(group.pod, workload, self.added):
             placed += 1
-        while placed < group.count and not self.full and self._placed_on_new(group.pod, workload):
+        while placed < group.count and not self.full and self._try_new_node(group.pod, workload):
             placed += 1
         return placed
 
-    def _placed_on_new(self, pod: PodShape, workload: int) -> bool:
+    def _try_new_node(self, pod: PodShape, workload: int) -> bool:
         """Try the last added node, then any node that hostname spreading allows, then a new node."""
         if self.added:
-            refusal = self.snapshot.refusal(pod, workload, self.added[-1])
-            if not refusal:
+            failed_filter = self.snapshot.failed_filter(pod, workload, self.added[-1])
+            if not failed_filter:
                 return self._place(pod, workload, self.added[-1])
-            if refusal == "PodTopologySpread" and pod.spreads_over(HOSTNAME):
+            if failed_filter == "PodTopologySpread" and pod.spreads_over(HOSTNAME):
                 others = [name for name in self.snapshot.nodes if name != self.added[-1]]
-                if self._placed_on_any(pod, workload, others):
+                if self._try_nodes(pod, workload, others):
                     return True
             if self.added[-1] not in self.used:
                 return False  # Another empty node would reject the pod too.
@@ -138,11 +138,11 @@ class _Packing:
             return False
         self._add_node()
         # If the new node rejects the pod, it stays empty and is available to the next group.
-        return self._placed_on_any(pod, workload, self.added[-1:])
+        return self._try_nodes(pod, workload, self.added[-1:])
 
-    def _placed_on_any(self, pod: PodShape, workload: int, nodes: Iterable[str]) -> bool:
+    def _try_nodes(self, pod: PodShape, workload: int, nodes: Iterable[str]) -> bool:
         for name in nodes:
-            if not self.snapshot.refusal(pod, workload, name):
+            if not self.snapshot.failed_filter(pod, workload, name):
                 return self._place(pod, workload, name)
         return False
 

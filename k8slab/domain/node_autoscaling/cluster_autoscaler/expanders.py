@@ -18,9 +18,9 @@ from k8slab.errors import InputError
 GPU_UNFITNESS: Final = 1000.0
 NOT_EXIST_COEFFICIENT: Final = 2.0
 # The initial value of upstream's search for the highest priority.
-LEAST_PRIORITY: Final = -1
+MIN_PRIORITY: Final = -1
 # (maximum cluster size in nodes, cores of the preferred node). Larger clusters prefer _LARGEST_CORES.
-_PREFERRED: Final = ((2, 1), (6, 2), (20, 4), (60, 8), (200, 16))
+_PREFERRED_CORES: Final = ((2, 1), (6, 2), (20, 4), (60, 8), (200, 16))
 _LARGEST_CORES: Final = 32
 
 T = TypeVar("T")
@@ -51,17 +51,17 @@ def least_waste(options: Options) -> list[ExpansionOption]:
 
     Options without a node template are dropped.
     """
-    return _least([(option, _waste(option, option.node)) for option in options if option.node is not None])
+    return _keep_lowest([(option, _waste(option, option.node)) for option in options if option.node is not None])
 
 
 def most_pods(options: Options) -> list[ExpansionOption]:
     """Keep the options that schedule the most pods."""
-    return _least([(option, -len(option.pods)) for option in options])
+    return _keep_lowest([(option, -len(option.pods)) for option in options])
 
 
 def least_nodes(options: Options) -> list[ExpansionOption]:
     """Keep the options that add the fewest nodes. Options that add no node are dropped."""
-    return _least([(option, option.node_count) for option in options if option.node_count > 0])
+    return _keep_lowest([(option, option.node_count) for option in options if option.node_count > 0])
 
 
 def priority(options: Options, priorities: Mapping[int, Sequence[str]]) -> list[ExpansionOption]:
@@ -69,13 +69,13 @@ def priority(options: Options, priorities: Mapping[int, Sequence[str]]) -> list[
 
     Priorities below -1 are ignored. Raises InputError for an invalid regular expression.
     """
-    compiled = {rank: [_compiled(pattern) for pattern in patterns] for rank, patterns in priorities.items()}
+    compiled = {rank: [_compile_pattern(pattern) for pattern in patterns] for rank, patterns in priorities.items()}
     ranked = []
     for option in options:
-        found = [rank for rank, patterns in compiled.items() if any(one.search(option.group) for one in patterns)]
-        if found and max(found) >= LEAST_PRIORITY:
-            ranked.append((option, -max(found)))
-    return _least(ranked) or list(options)
+        matches = [rank for rank, patterns in compiled.items() if any(regex.search(option.group) for regex in patterns)]
+        if matches and max(matches) >= MIN_PRIORITY:
+            ranked.append((option, -max(matches)))
+    return _keep_lowest(ranked) or list(options)
 
 
 @dataclass(frozen=True)
@@ -101,10 +101,10 @@ def price(options: Options, pricing: Pricing) -> list[ExpansionOption]:
     """
     scored = []
     for option in options:
-        known = option.group in pricing.nodes and all(pod in pricing.pods for pod in option.pods)
-        if known and option.node is not None:
+        has_prices = option.group in pricing.nodes and all(pod in pricing.pods for pod in option.pods)
+        if has_prices and option.node is not None:
             scored.append((option, _price_score(option, option.node, pricing, pricing.stabilization or 0.0)))
-    return _least(scored)
+    return _keep_lowest(scored)
 
 
 def preferred_node_cores(cluster_nodes: int) -> int:
@@ -113,7 +113,7 @@ def preferred_node_cores(cluster_nodes: int) -> int:
     >>> preferred_node_cores(2), preferred_node_cores(7), preferred_node_cores(201)
     (1, 4, 32)
     """
-    return next((cores for most, cores in _PREFERRED if cluster_nodes <= most), _LARGEST_CORES)
+    return next((cores for max_nodes, cores in _PREFERRED_CORES if cluster_nodes <= max_nodes), _LARGEST_CORES)
 
 
 @dataclass(frozen=True)
@@ -125,29 +125,29 @@ class Chain(Generic[T]):
 
     def best(self, options: Sequence[T]) -> T | None:
         """Return the best option, or None if no option remains."""
-        left = options
+        remaining = options
         for narrow in self.filters:
-            left = narrow(left)
-            if len(left) == 1:
-                return left[0]
-        return self.fallback(left)
+            remaining = narrow(remaining)
+            if len(remaining) == 1:
+                return remaining[0]
+        return self.fallback(remaining)
 
 
-def _least(scored: Sequence[tuple[T, float]]) -> list[T]:
-    least = min((score for _, score in scored), default=0.0)
-    return [option for option, score in scored if score == least]
+def _keep_lowest(scored: Sequence[tuple[T, float]]) -> list[T]:
+    lowest = min((score for _, score in scored), default=0.0)
+    return [option for option, score in scored if score == lowest]
 
 
 def _waste(option: ExpansionOption, node: NodeShape) -> float:
-    def idle(amount: int, requested: int) -> float:
+    def unused_fraction(amount: int, requested: int) -> float:
         total = amount * option.node_count
         return (total - requested) / total if total else 0.0
 
-    cpu = idle(node.cpu_milli, sum(pod.cpu_milli for pod in option.pod_shapes))
-    return cpu + idle(node.memory_bytes, sum(pod.memory_bytes for pod in option.pod_shapes))
+    cpu = unused_fraction(node.cpu_milli, sum(pod.cpu_milli for pod in option.pod_shapes))
+    return cpu + unused_fraction(node.memory_bytes, sum(pod.memory_bytes for pod in option.pod_shapes))
 
 
-def _compiled(pattern: str) -> re.Pattern[str]:
+def _compile_pattern(pattern: str) -> re.Pattern[str]:
     try:
         return re.compile(pattern)
     except re.error as error:
@@ -161,6 +161,6 @@ def _price_score(option: ExpansionOption, node: NodeShape, pricing: Pricing, sta
     unfitness = max(preferred / offered, offered / preferred)
     fading = 1.0 - math.tanh((option.node_count - 1) / 15.0)
     suppressed = GPU_UNFITNESS if option.gpu else (unfitness - 1.0) * fading + 1.0
-    paid_for = pods_price + stabilization
-    score = suppressed * (nodes_price + stabilization) / paid_for if paid_for else math.inf
+    denominator = pods_price + stabilization
+    score = suppressed * (nodes_price + stabilization) / denominator if denominator else math.inf
     return score if option.exists else score * NOT_EXIST_COEFFICIENT

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from k8slab.errors import InputError
 
-NOTHING = -1
+NONE_ALLOWED = -1
 UNLIMITED = 0
 
 
@@ -21,7 +21,7 @@ def min_limit(base: int, target: int) -> int:
     (5, 10, 5, -1)
     """
     if base < 0 or target < 0:
-        return NOTHING
+        return NONE_ALLOWED
     return min(base, target) if base and target else base or target
 
 
@@ -29,8 +29,8 @@ def cluster_capacity_limit(max_nodes_total: int, current_nodes: int) -> int:
     """Return how many nodes may still be added to the cluster, or UNLIMITED."""
     if max_nodes_total == 0:
         return UNLIMITED
-    room = max_nodes_total - current_nodes
-    return room if max_nodes_total > 0 and room > 0 else NOTHING
+    headroom = max_nodes_total - current_nodes
+    return headroom if max_nodes_total > 0 and headroom > 0 else NONE_ALLOWED
 
 
 @dataclass(frozen=True)
@@ -43,8 +43,8 @@ class GroupSize:
 
 def similar_groups_limit(group: GroupSize, similar: Iterable[GroupSize]) -> int:
     """Return the total headroom of a group and its similar groups. Oversized groups count as 0."""
-    room = sum(max(0, size.max - size.current) for size in (group, *similar))
-    return room if room > 0 else NOTHING
+    headroom = sum(max(0, size.max - size.current) for size in (group, *similar))
+    return headroom if headroom > 0 else NONE_ALLOWED
 
 
 @dataclass(frozen=True)
@@ -75,9 +75,9 @@ class EstimationLimiter:
         if now_ns < self._started_ns:
             raise InputError(f"now_ns={now_ns:,} is before the start of the estimate at {self._started_ns:,} ns")
         too_many = self._max_nodes < 0 or (self._max_nodes > 0 and self.nodes >= self._max_nodes)
-        spent_ns = now_ns - self._started_ns
-        too_late = self._max_duration_ns < 0 or (self._max_duration_ns > 0 and spent_ns > self._max_duration_ns)
-        if too_many or too_late:
+        elapsed_ns = now_ns - self._started_ns
+        timed_out = self._max_duration_ns < 0 or (self._max_duration_ns > 0 and elapsed_ns > self._max_duration_ns)
+        if too_many or timed_out:
             return False
         self.nodes += 1
         return True

@@ -12,7 +12,7 @@ from enum import Enum
 from typing import Final
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import NodePod, Skipped, node_utilization
+from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods, NodePod, node_utilization
 from k8slab.errors import InputError
 
 BEING_DELETED_NS: Final = 300 * SECOND_NS
@@ -21,7 +21,7 @@ UNNEEDED_NS: Final = 600 * SECOND_NS
 UNREADY_NS: Final = 1200 * SECOND_NS
 
 
-class Unremovable(Enum):
+class UnremovableReason(Enum):
     """The reason why a node cannot be removed. Values are upstream's names."""
 
     NO_REASON = "NoReason"
@@ -38,7 +38,7 @@ class Unremovable(Enum):
 
 
 @dataclass(frozen=True)
-class Candidate:
+class ScaleDownCandidate:
     """A node that scale-down considers.
 
     to_be_deleted_ns    : when the autoscaler added the deletion taint, or None
@@ -60,10 +60,10 @@ class EligibilityConfig:
 
     utilization_threshold: float = UTILIZATION_THRESHOLD
     scale_down_unready_enabled: bool = True
-    skipped: Skipped = field(default_factory=Skipped)
+    skipped: IgnoredPods = field(default_factory=IgnoredPods)
 
 
-def eligibility(node: Candidate, config: EligibilityConfig, now_ns: int) -> Unremovable:
+def eligibility(node: ScaleDownCandidate, config: EligibilityConfig, now_ns: int) -> UnremovableReason:
     """Return why the node is not eligible for scale-down, or NO_REASON if it is.
 
     A deletion taint older than five minutes belongs to a failed deletion and is ignored. A ready node is eligible up
@@ -72,17 +72,17 @@ def eligibility(node: Candidate, config: EligibilityConfig, now_ns: int) -> Unre
     """
     tainted_ns = node.to_be_deleted_ns
     if tainted_ns is not None and now_ns - tainted_ns < BEING_DELETED_NS:
-        return Unremovable.BEING_DELETED
+        return UnremovableReason.BEING_DELETED
     if node.scale_down_disabled:
-        return Unremovable.DISABLED
+        return UnremovableReason.DISABLED
     try:
-        found = node_utilization(node.allocatable, node.pods, config.skipped, now_ns, has_gpu=node.has_gpu)
+        usage = node_utilization(node.allocatable, node.pods, config.skipped, now_ns, has_gpu=node.has_gpu)
     except InputError:
-        return Unremovable.UNEXPECTED_ERROR
+        return UnremovableReason.UNEXPECTED_ERROR
     if not node.ready:
-        return Unremovable.NO_REASON if config.scale_down_unready_enabled else Unremovable.UNREADY_DISABLED
-    within = found.utilization <= config.utilization_threshold
-    return Unremovable.NO_REASON if within else Unremovable.NOT_UNDERUTILIZED
+        return UnremovableReason.NO_REASON if config.scale_down_unready_enabled else UnremovableReason.UNREADY_DISABLED
+    underutilized = usage.utilization <= config.utilization_threshold
+    return UnremovableReason.NO_REASON if underutilized else UnremovableReason.NOT_UNDERUTILIZED
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ class GroupState:
 
 
 @dataclass(frozen=True)
-class Unneeded:
+class UnneededNode:
     """An unneeded node, and the time since which it has been continuously unneeded."""
 
     since_ns: int
@@ -106,8 +106,8 @@ class Unneeded:
 
 
 def removable(
-    node: Unneeded, group: GroupState | None, removed: int, now_ns: int, nodes_left: int | None = None
-) -> Unremovable:
+    node: UnneededNode, group: GroupState | None, removed: int, now_ns: int, nodes_left: int | None = None
+) -> UnremovableReason:
     """Return why an unneeded node cannot be removed yet, or NO_REASON if it can.
 
     group      : None if the node belongs to no group
@@ -116,29 +116,29 @@ def removable(
 
     The node must be unneeded for strictly longer than the group's time. A time of 0 allows immediate removal.
     """
-    wanted_ns = 0 if group is None else group.unneeded_ns if node.ready else group.unready_ns
-    if wanted_ns is None:
-        return Unremovable.UNEXPECTED_ERROR
+    required_ns = 0 if group is None else group.unneeded_ns if node.ready else group.unready_ns
+    if required_ns is None:
+        return UnremovableReason.UNEXPECTED_ERROR
     if node.scale_down_disabled:
-        return Unremovable.DISABLED
+        return UnremovableReason.DISABLED
     if group is None:
-        return Unremovable.NOT_AUTOSCALED
-    if wanted_ns and node.since_ns + wanted_ns >= now_ns:
-        return Unremovable.NOT_UNNEEDED_LONG_ENOUGH if node.ready else Unremovable.NOT_UNREADY_LONG_ENOUGH
+        return UnremovableReason.NOT_AUTOSCALED
+    if required_ns and node.since_ns + required_ns >= now_ns:
+        return UnremovableReason.NOT_UNNEEDED_LONG_ENOUGH if node.ready else UnremovableReason.NOT_UNREADY_LONG_ENOUGH
     if group.target_size - removed - group.ongoing_deletions <= group.min_size:
-        return Unremovable.MIN_SIZE_REACHED
-    return Unremovable.MINIMAL_LIMIT if nodes_left is not None and nodes_left < 1 else Unremovable.NO_REASON
+        return UnremovableReason.MIN_SIZE_REACHED
+    return UnremovableReason.MINIMAL_LIMIT if nodes_left is not None and nodes_left < 1 else UnremovableReason.NO_REASON
 
 
 def removable_at(
-    empty: Sequence[Unneeded], drain: Sequence[Unneeded], group: GroupState, now_ns: int
-) -> tuple[list[Unneeded], list[Unneeded]]:
+    empty: Sequence[UnneededNode], drain: Sequence[UnneededNode], group: GroupState, now_ns: int
+) -> tuple[list[UnneededNode], list[UnneededNode]]:
     """Return the removable empty nodes and nodes to drain of one group. Empty nodes take precedence."""
-    gone: list[Unneeded] = []
+    selected: list[UnneededNode] = []
     counts = []
     for nodes in (empty, drain):
         for node in nodes:
-            if removable(node, group, len(gone), now_ns) is Unremovable.NO_REASON:
-                gone.append(node)
-        counts.append(len(gone))
-    return gone[: counts[0]], gone[counts[0] :]
+            if removable(node, group, len(selected), now_ns) is UnremovableReason.NO_REASON:
+                selected.append(node)
+        counts.append(len(selected))
+    return selected[: counts[0]], selected[counts[0] :]

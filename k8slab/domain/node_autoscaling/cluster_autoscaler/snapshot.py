@@ -41,11 +41,11 @@ class PodShape:
 
     def spreads_over(self, topology_key: str) -> bool:
         """Return whether any spread constraint uses this key. As upstream, soft constraints count too."""
-        return any(one.topology_key == topology_key for one in self.spread)
+        return any(constraint.topology_key == topology_key for constraint in self.spread)
 
     @property
     def required_spread(self) -> tuple[TopologySpread, ...]:
-        return tuple(one for one in self.spread if one.when_unsatisfiable == "DoNotSchedule")
+        return tuple(constraint for constraint in self.spread if constraint.when_unsatisfiable == "DoNotSchedule")
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class NodeShape:
 
 
 @dataclass
-class _Held:
+class _NodeUsage:
     """The resources and host ports that the pods on a node use."""
 
     pods: int = 0
@@ -68,7 +68,7 @@ class _Held:
     ports: set[int] = field(default_factory=set)
 
 
-class Snapshot:
+class EstimatorSnapshot:
     """Nodes in insertion order, and the pods placed on them.
 
     A workload is identified by its index. Its pods are equivalent, and their spread constraints select each other.
@@ -76,7 +76,7 @@ class Snapshot:
 
     def __init__(self) -> None:
         self._shapes: dict[str, NodeShape] = {}
-        self._held: dict[str, _Held] = {}
+        self._usage: dict[str, _NodeUsage] = {}
         self._counts: dict[tuple[int, str], Counter[str]] = {}  # (workload, topology key) -> domain -> pods
         self._domains: dict[str, Counter[str]] = {}  # topology key -> domain -> nodes
 
@@ -92,39 +92,39 @@ class Snapshot:
         self._shapes[name] = NodeShape(
             shape.cpu_milli, shape.memory_bytes, shape.max_pods, {**shape.labels, HOSTNAME: name}
         )
-        self._held[name] = _Held()
+        self._usage[name] = _NodeUsage()
         for key, value in self._shapes[name].labels.items():
             self._domains.setdefault(key, Counter())[value] += 1
 
-    def refusal(self, pod: PodShape, workload: int, node: str) -> str:
+    def failed_filter(self, pod: PodShape, workload: int, node: str) -> str:
         """Return the first filter that rejects the pod: NodePorts, NodeResourcesFit, PodTopologySpread or ""."""
-        shape, held = self._shapes[node], self._held[node]
-        if not held.ports.isdisjoint(pod.host_ports):
+        shape, usage = self._shapes[node], self._usage[node]
+        if not usage.ports.isdisjoint(pod.host_ports):
             return "NodePorts"
         if (
-            held.pods + 1 > shape.max_pods
-            or (pod.cpu_milli and held.cpu_milli + pod.cpu_milli > shape.cpu_milli)
-            or (pod.memory_bytes and held.memory_bytes + pod.memory_bytes > shape.memory_bytes)
+            usage.pods + 1 > shape.max_pods
+            or (pod.cpu_milli and usage.cpu_milli + pod.cpu_milli > shape.cpu_milli)
+            or (pod.memory_bytes and usage.memory_bytes + pod.memory_bytes > shape.memory_bytes)
         ):
             return "NodeResourcesFit"
-        spread = all(self._spread_holds(one, workload, node) for one in pod.required_spread)
+        spread = all(self._satisfies_spread(constraint, workload, node) for constraint in pod.required_spread)
         return "" if spread else "PodTopologySpread"
 
     def place(self, pod: PodShape, workload: int, node: str) -> None:
         """Place the pod on the node without running the filters."""
-        held = self._held[node]
-        held.pods += 1
-        held.cpu_milli += pod.cpu_milli
-        held.memory_bytes += pod.memory_bytes
-        held.ports |= set(pod.host_ports)
+        usage = self._usage[node]
+        usage.pods += 1
+        usage.cpu_milli += pod.cpu_milli
+        usage.memory_bytes += pod.memory_bytes
+        usage.ports |= set(pod.host_ports)
         for key, value in self._shapes[node].labels.items():
             self._counts.setdefault((workload, key), Counter())[value] += 1
 
-    def _spread_holds(self, one: TopologySpread, workload: int, node: str) -> bool:
+    def _satisfies_spread(self, constraint: TopologySpread, workload: int, node: str) -> bool:
         """Check domain count + 1 - minimum count <= max_skew. The minimum is 0 below min_domains."""
-        domain = self._shapes[node].labels.get(one.topology_key)
+        domain = self._shapes[node].labels.get(constraint.topology_key)
         if domain is None:
             return False
-        counts, domains = self._counts.get((workload, one.topology_key), Counter()), self._domains[one.topology_key]
-        least = min(counts[value] for value in domains) if len(domains) >= one.min_domains else 0
-        return counts[domain] + 1 - least <= one.max_skew
+        counts, domains = self._counts.get((workload, constraint.topology_key), Counter()), self._domains[constraint.topology_key]
+        min_count = min(counts[value] for value in domains) if len(domains) >= constraint.min_domains else 0
+        return counts[domain] + 1 - min_count <= constraint.max_skew

@@ -63,13 +63,13 @@ class NodePod:
 
 
 @dataclass(frozen=True)
-class Skipped:
+class IgnoredPods:
     """Pods excluded from both usage and capacity: --ignore-{daemonsets,mirror-pods}-utilization."""
 
     daemon_sets: bool = False
     mirrors: bool = False
 
-    def takes(self, pod: NodePod) -> bool:
+    def matches(self, pod: NodePod) -> bool:
         return (self.daemon_sets and pod.daemon_set) or (self.mirrors and pod.mirror)
 
 
@@ -82,7 +82,7 @@ class Utilization:
 
 
 def node_utilization(
-    allocatable: Mapping[str, int], pods: Iterable[NodePod], skipped: Skipped, now_ns: int, *, has_gpu: bool = False
+    allocatable: Mapping[str, int], pods: Iterable[NodePod], ignored: IgnoredPods, now_ns: int, *, has_gpu: bool = False
 ) -> Utilization:
     """Return the node's utilization. A GPU that is labeled but not allocatable yet counts as idle.
 
@@ -93,17 +93,17 @@ def node_utilization(
     """
     on_node = list(pods)
     if has_gpu or allocatable.get(GPU):
-        used = resource_utilization(allocatable, on_node, GPU, skipped, now_ns) if allocatable.get(GPU) else 0.0
+        used = resource_utilization(allocatable, on_node, GPU, ignored, now_ns) if allocatable.get(GPU) else 0.0
         return Utilization(used, {GPU: used})
     shares = {
-        resource: resource_utilization(allocatable, on_node, resource, skipped, now_ns)
+        resource: resource_utilization(allocatable, on_node, resource, ignored, now_ns)
         for resource in ("cpu", "memory")
     }
     return Utilization(shares["cpu"] if shares["cpu"] > shares["memory"] else shares["memory"], shares)
 
 
 def resource_utilization(
-    allocatable: Mapping[str, int], pods: Iterable[NodePod], resource: str, skipped: Skipped, now_ns: int
+    allocatable: Mapping[str, int], pods: Iterable[NodePod], resource: str, ignored: IgnoredPods, now_ns: int
 ) -> float:
     """Return requests / allocatable for one resource. Ignored pods are subtracted from both."""
     capacity = allocatable.get(resource, 0)
@@ -111,7 +111,7 @@ def resource_utilization(
         raise InputError(f"cannot compute utilization: the node has no allocatable {resource}")
     used = 0
     for pod in pods:
-        if skipped.takes(pod):
+        if ignored.matches(pod):
             capacity -= pod.request(resource)
         elif not pod.long_terminating(now_ns):
             used += pod.request(resource)

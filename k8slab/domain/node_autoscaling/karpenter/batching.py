@@ -7,8 +7,8 @@ from typing import Final
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 
-IDLE_NS: Final = SECOND_NS
-MOST_NS: Final = 10 * SECOND_NS
+BATCH_IDLE_NS: Final = SECOND_NS
+BATCH_MAX_NS: Final = 10 * SECOND_NS
 
 
 class BatchWindow:
@@ -23,14 +23,14 @@ class BatchWindow:
     6
     """
 
-    def __init__(self, idle_ns: int = IDLE_NS, most_ns: int = MOST_NS) -> None:
-        if not 0 <= idle_ns <= most_ns:
+    def __init__(self, idle_ns: int = BATCH_IDLE_NS, max_ns: int = BATCH_MAX_NS) -> None:
+        if not 0 <= idle_ns <= max_ns:
             raise InputError(
-                f"batch idle duration is {idle_ns:,} ns and maximum duration is {most_ns:,} ns; "
+                f"batch idle duration is {idle_ns:,} ns and maximum duration is {max_ns:,} ns; "
                 "expected 0 <= idle duration <= maximum duration"
             )
         self._idle_ns = idle_ns
-        self._most_ns = most_ns
+        self._max_ns = max_ns
         self.opened_ns: int | None = None
         self.last_ns = 0
 
@@ -39,7 +39,7 @@ class BatchWindow:
         """When the window closes unless it is triggered again, or None if it is closed."""
         if self.opened_ns is None:
             return None
-        return min(self.last_ns + self._idle_ns, self.opened_ns + self._most_ns)
+        return min(self.last_ns + self._idle_ns, self.opened_ns + self._max_ns)
 
     def trigger(self, now_ns: int) -> None:
         """Open or extend the window for a new or retried pending pod."""

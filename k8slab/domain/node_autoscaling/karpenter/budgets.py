@@ -44,17 +44,17 @@ class NodeBudget:
         """
         if self.schedule is None or self.duration is None:
             return True, None
-        hit = Cron.parse(self.schedule).next_after(now - self.duration)
-        if hit is None:
+        activation = Cron.parse(self.schedule).next_after(now - self.duration)
+        if activation is None:
             return False, None
-        return (True, hit + self.duration) if hit <= now else (False, hit)
+        return (True, activation + self.duration) if activation <= now else (False, activation)
 
     def allowed(self, nodes: int) -> int:
         """Return the allowed disruptions among `nodes` nodes. A percentage is rounded up.
 
         Raises InputError if `self.nodes` is invalid.
         """
-        return scaled_value(int(self.nodes) if _is_whole(self.nodes) else self.nodes, nodes, round_up=True)
+        return scaled_value(int(self.nodes) if _is_integer(self.nodes) else self.nodes, nodes, round_up=True)
 
 
 @dataclass(frozen=True)
@@ -69,22 +69,22 @@ class ActiveBudget:
         return self.budget.allowed(nodes) if self.active else UNLIMITED
 
 
-def allowed_for(reason: str, budgets: Iterable[ActiveBudget], nodes: int) -> int:
+def allowed_disruptions(reason: str, budgets: Iterable[ActiveBudget], nodes: int) -> int:
     """Return how many of a pool's initialized nodes may be disrupted for a reason.
 
     The result is the minimum over the budgets that apply. An invalid active budget allows no disruption, whatever its
     reasons are. The caller subtracts nodes that are already being disrupted or are not ready.
     """
-    least = UNLIMITED
-    for one in budgets:
+    limit = UNLIMITED
+    for entry in budgets:
         try:
-            allowed = one.allowed(nodes)
+            allowed = entry.allowed(nodes)
         except InputError:
             return 0
-        if one.budget.reasons is None or reason in one.budget.reasons:
-            least = min(least, allowed)
-    return least
+        if entry.budget.reasons is None or reason in entry.budget.reasons:
+            limit = min(limit, allowed)
+    return limit
 
 
-def _is_whole(text: str) -> bool:
+def _is_integer(text: str) -> bool:
     return text.lstrip("+-").isdigit() and text.isascii()

@@ -15,9 +15,9 @@ from k8slab.units import counted
 
 T = TypeVar("T")
 # The maximum number of nodes in one multi-node consolidation.
-MOST_NODES: Final = 100
+MAX_CONSOLIDATION_NODES: Final = 100
 # Single-node spot-to-spot consolidation needs this many cheaper instance types, and launches from this many.
-SPOT_TYPES: Final = 15
+MIN_SPOT_TYPES: Final = 15
 SPOT: Final = "spot"
 
 
@@ -30,13 +30,13 @@ def candidate_order(price: Floats, cost: Floats) -> Ints:
     return np.argsort(-(price / cost), kind="stable")
 
 
-def interleaved(pool: Ints) -> Ints:
+def interleave_pools(pool: Ints) -> Ints:
     """Return candidate indices, int64[N], round-robin by pool: each pool's first candidate, then each second, etc.
 
     >>> interleaved(np.array([4, 4, 7, 4, 7])).tolist()
     [0, 2, 1, 4, 3]
     """
-    return np.argsort(_turns(pool), kind="stable")
+    return np.argsort(_rank_in_pool(pool), kind="stable")
 
 
 def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
@@ -45,18 +45,18 @@ def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
     >>> within_budgets(np.array([0, 0, 1, 0]), {0: 2, 1: 0}).tolist()
     [True, True, False, False]
     """
-    most = np.zeros(max(allowed, default=-1) + 1, dtype=np.int64)
-    most[list(allowed)] = list(allowed.values())
-    return np.asarray(_turns(pool) < most[pool])
+    limits = np.zeros(max(allowed, default=-1) + 1, dtype=np.int64)
+    limits[list(allowed)] = list(allowed.values())
+    return np.asarray(_rank_in_pool(pool) < limits[pool])
 
 
-def _turns(pool: Ints) -> Ints:
+def _rank_in_pool(pool: Ints) -> Ints:
     """Return each candidate's position within its pool, int64[N]."""
-    turn = np.empty(len(pool), dtype=np.int64)
+    rank = np.empty(len(pool), dtype=np.int64)
     for number in range(pool.max(initial=-1) + 1):
-        (mine,) = (pool == number).nonzero()
-        turn[mine] = np.arange(len(mine))
-    return turn
+        (members,) = (pool == number).nonzero()
+        rank[members] = np.arange(len(members))
+    return rank
 
 
 def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
@@ -73,15 +73,15 @@ def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
     while low <= high:
         # As upstream, bisect on the index of the prefix's last candidate and not on its length.
         middle = (low - 1 + high - 1) // 2 + 1
-        found = attempt(middle)
-        if found is None:
+        result = attempt(middle)
+        if result is None:
             high = middle - 1
         else:
-            best, low = found, middle + 1
+            best, low = result, middle + 1
     return best
 
 
-def cheaper_options(options: Mask, price: Floats, kind: Ints, gone_kind: Ints, gone_price: Floats) -> Mask:
+def cheaper_options(options: Mask, price: Floats, kind: Ints, removed_kind: Ints, removed_price: Floats) -> Mask:
     """Return the launch options, bool[G], that are cheaper than the nodes that they replace.
 
     options       : bool[G]     options that can hold the pods
@@ -93,15 +93,15 @@ def cheaper_options(options: Mask, price: Floats, kind: Ints, gone_kind: Ints, g
     An option must be strictly cheaper than all replaced nodes together. If several nodes are replaced and an option
     has the type of one of them, options must be cheaper than the cheapest such node, because keeping it would suffice.
     """
-    limit = float(gone_price.sum())
-    if len(gone_kind) > 1:
-        within = options & (price < limit)
-        alike = np.isin(gone_kind, kind[within])
-        limit = min([limit, *gone_price[alike].tolist()])
+    limit = float(removed_price.sum())
+    if len(removed_kind) > 1:
+        cheaper = options & (price < limit)
+        same_type = np.isin(removed_kind, kind[cheaper])
+        limit = min([limit, *removed_price[same_type].tolist()])
     return options & (price < limit)
 
 
-def spot_options(options: Mask, price: Floats, spot: Mask, gone_spot: Mask, *, spot_to_spot: bool) -> tuple[Mask, str]:
+def spot_options(options: Mask, price: Floats, spot: Mask, removed_spot: Mask, *, spot_to_spot: bool) -> tuple[Mask, str]:
     """Apply the spot-to-spot rules. Return the remaining options, bool[G], and a reason if none remain.
 
     options      : bool[G]  result of `cheaper_options`
@@ -112,17 +112,17 @@ def spot_options(options: Mask, price: Floats, spot: Mask, gone_spot: Mask, *, s
     Spot may replace nodes that are all spot only if the gate is enabled. A single node also needs 15 cheaper spot
     options and launches from the cheapest 15, because always moving to the cheapest type leads to early interruptions.
     """
-    if not gone_spot.all() or not (options & spot).any():
+    if not removed_spot.all() or not (options & spot).any():
         return options, ""
     if not spot_to_spot:
         return options & False, "SpotToSpotConsolidation is off: spot isn't replaced where spot could come"
-    left = options & spot
-    if len(gone_spot) > 1:
-        return left, ""
-    count = int(left.sum())
-    if count < SPOT_TYPES:
-        return options & False, f"{counted(count, 'cheaper spot type')}; wanted {SPOT_TYPES} for a single spot node"
-    ranked = np.flatnonzero(left)[np.argsort(price[left], kind="stable")][:SPOT_TYPES]
-    found = np.zeros(len(options), dtype=np.bool_)
-    found[ranked] = True
-    return found, ""
+    spot_only = options & spot
+    if len(removed_spot) > 1:
+        return spot_only, ""
+    count = int(spot_only.sum())
+    if count < MIN_SPOT_TYPES:
+        return options & False, f"{counted(count, 'cheaper spot type')}; wanted {MIN_SPOT_TYPES} for a single spot node"
+    ranked = np.flatnonzero(spot_only)[np.argsort(price[spot_only], kind="stable")][:MIN_SPOT_TYPES]
+    selected = np.zeros(len(options), dtype=np.bool_)
+    selected[ranked] = True
+    return selected, ""

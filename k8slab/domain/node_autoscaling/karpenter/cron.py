@@ -59,7 +59,7 @@ class Cron:
                 f"schedule {text!r}: found {len(fields)} fields; "
                 'expected five ("0 9 * * mon-fri") or a descriptor ("@daily")'
             )
-        sets = [_field(field, text, *grammar) for field, grammar in zip(fields, _FIELDS, strict=True)]
+        sets = [_parse_field(field, text, *grammar) for field, grammar in zip(fields, _FIELDS, strict=True)]
         minutes, hours, days, months, weekdays = sets
         return cls(minutes, hours, days, months, weekdays, not (_is_star(fields[2]) or _is_star(fields[4])))
 
@@ -68,31 +68,31 @@ class Cron:
         start = moment.replace(second=0, microsecond=0) + timedelta(minutes=1)
         day = start.replace(hour=0, minute=0)
         for _ in range(_HORIZON_DAYS):
-            if self._hits_day(day):
-                hit = self._first_of(day, start)
-                if hit is not None:
-                    return hit
+            if self._matches_day(day):
+                activation = self._first_on_day(day, start)
+                if activation is not None:
+                    return activation
             if day.date() == datetime.max.date():
                 return None
             day += timedelta(days=1)
         return None
 
-    def _hits_day(self, day: datetime) -> bool:
+    def _matches_day(self, day: datetime) -> bool:
         if day.month not in self.months:
             return False
         by_month, by_week = day.day in self.days, day.isoweekday() % 7 in self.weekdays
         return by_month or by_week if self.either_day else by_month and by_week
 
-    def _first_of(self, day: datetime, start: datetime) -> datetime | None:
-        hits = (day.replace(hour=hour, minute=minute) for hour in sorted(self.hours) for minute in sorted(self.minutes))
-        return next((hit for hit in hits if hit >= start), None)
+    def _first_on_day(self, day: datetime, start: datetime) -> datetime | None:
+        activations = (day.replace(hour=hour, minute=minute) for hour in sorted(self.hours) for minute in sorted(self.minutes))
+        return next((activation for activation in activations if activation >= start), None)
 
 
-def _field(text: str, schedule: str, name: str, least: int, most: int, names: dict[str, int]) -> frozenset[int]:
-    found: set[int] = set()
+def _parse_field(text: str, schedule: str, name: str, minimum: int, maximum: int, names: dict[str, int]) -> frozenset[int]:
+    values: set[int] = set()
     for part in filter(None, text.split(",")):
-        found |= _part(part, f"schedule {schedule!r}, {name}", least, most, names)
-    return frozenset(found)
+        values |= _parse_range(part, f"schedule {schedule!r}, {name}", minimum, maximum, names)
+    return frozenset(values)
 
 
 def _is_star(field: str) -> bool:
@@ -101,24 +101,24 @@ def _is_star(field: str) -> bool:
     return any(values.partition("-")[0] in ("*", "?") and (not step or int(step) == 1) for values, _, step in parts)
 
 
-def _part(part: str, where: str, least: int, most: int, names: dict[str, int]) -> set[int]:
+def _parse_range(part: str, where: str, minimum: int, maximum: int, names: dict[str, int]) -> set[int]:
     values, slash, step_text = part.partition("/")
     first_text, dash, last_text = values.partition("-")
-    step = _number(step_text, where, {}) if slash else 1
+    step = _parse_value(step_text, where, {}) if slash else 1
     if first_text in ("*", "?"):
-        first, last = least, most  # Any "-" suffix is ignored.
+        first, last = minimum, maximum  # Any "-" suffix is ignored.
     else:
-        first = _number(first_text, where, names)
+        first = _parse_value(first_text, where, names)
         # "5/15" means every 15, starting at 5.
-        last = _number(last_text, where, names) if dash else most if slash else first
-    if not least <= first <= last <= most or step < 1:
+        last = _parse_value(last_text, where, names) if dash else maximum if slash else first
+    if not minimum <= first <= last <= maximum or step < 1:
         raise InputError(
-            f"{where}: {part!r} is reversed or out of range; expected {least} to {most} and a step of 1 or more"
+            f"{where}: {part!r} is reversed or out of range; expected {minimum} to {maximum} and a step of 1 or more"
         )
     return set(range(first, last + 1, step))
 
 
-def _number(text: str, where: str, names: dict[str, int]) -> int:
+def _parse_value(text: str, where: str, names: dict[str, int]) -> int:
     if text.lower() in names:
         return names[text.lower()]
     if not (text.isascii() and text.isdigit()):

@@ -8,7 +8,7 @@ from typing import Final
 
 from k8slab.errors import InputError
 
-MOST_EVICTION_COST: Final = 10.0
+MAX_EVICTION_COST: Final = 10.0
 BALANCED_K: Final = 2.0
 
 
@@ -19,11 +19,11 @@ def eviction_cost(deletion_cost: int = 0, priority: int = 0) -> float:
     (1.0, 2.0, -10.0)
     """
     cost = 1.0 + deletion_cost / 2.0**27 + priority / 2.0**25
-    return min(max(cost, -MOST_EVICTION_COST), MOST_EVICTION_COST)
+    return min(max(cost, -MAX_EVICTION_COST), MAX_EVICTION_COST)
 
 
 @dataclass(frozen=True)
-class Move:
+class ConsolidationMove:
     """The savings and disruption cost of a consolidation, and the totals of its node pool."""
 
     savings: float
@@ -32,7 +32,7 @@ class Move:
     pool_total_disruption_cost: float
 
 
-def balanced_score(move: Move) -> float:
+def balanced_score(move: ConsolidationMove) -> float:
     """Return the fraction of the pool's price saved, divided by the fraction of its disruption cost.
 
     The score is 0 without savings, and infinite for savings without a disruption cost.
@@ -45,7 +45,7 @@ def balanced_score(move: Move) -> float:
     return share_saved / (move.disruption_cost / move.pool_total_disruption_cost)
 
 
-def approves(move: Move, k: float = BALANCED_K) -> bool:
+def approves(move: ConsolidationMove, k: float = BALANCED_K) -> bool:
     """Return whether the Balanced policy accepts the move, which requires a score of at least 1 / k."""
     if k <= 0:
         raise InputError(f"Balanced policy: k={k!r}; expected more than 0")

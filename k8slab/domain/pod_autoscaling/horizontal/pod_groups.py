@@ -35,10 +35,10 @@ def group_pods(
 
     `resource` is "" for a non-resource metric. Only CPU samples are discarded during pod startup.
     """
-    named: dict[str, list[str]] = {"ready": [], "unready": [], "missing": [], "ignored": []}
+    groups: dict[str, list[str]] = {"ready": [], "unready": [], "missing": [], "ignored": []}
     for pod in pods:
-        named[_group(pod, samples.get(pod.name), resource, readiness, now_ns)].append(pod.name)
-    return PodGroups(len(named["ready"]), tuple(named["unready"]), tuple(named["missing"]), tuple(named["ignored"]))
+        groups[_group(pod, samples.get(pod.name), resource, readiness, now_ns)].append(pod.name)
+    return PodGroups(len(groups["ready"]), tuple(groups["unready"]), tuple(groups["missing"]), tuple(groups["ignored"]))
 
 
 def _group(pod: ScaledPod, sample: MetricSample | None, resource: str, readiness: Readiness, now_ns: int) -> str:
@@ -48,10 +48,10 @@ def _group(pod: ScaledPod, sample: MetricSample | None, resource: str, readiness
         return "unready"
     if sample is None:
         return "missing"
-    return "unready" if resource == "cpu" and _too_young(pod, sample, readiness, now_ns) else "ready"
+    return "unready" if resource == "cpu" and _is_initializing(pod, sample, readiness, now_ns) else "ready"
 
 
-def _too_young(pod: ScaledPod, sample: MetricSample, readiness: Readiness, now_ns: int) -> bool:
+def _is_initializing(pod: ScaledPod, sample: MetricSample, readiness: Readiness, now_ns: int) -> bool:
     """Return whether a CPU sample may include the pod's startup.
 
     After the initialization period, only a pod that has never been ready is excluded. A pod that fails its probe later
@@ -79,27 +79,27 @@ def request_of(pod: ScaledPod, resource: str, container: str | None = None, *, p
     is enough that the pod or one of its containers requests the resource.
     """
     if container is None and pod_level_resources and pod.pod_requests:
-        return _of_whole_pod(pod, resource)
+        return _pod_level_request(pod, resource)
     counted = [*pod.containers, *(init for init in pod.init_containers if init.restart_always)]
     if container is not None:
-        counted = [found for found in counted if found.name == container]
+        counted = [candidate for candidate in counted if candidate.name == container]
         if not counted:
             raise MetricUnavailable("container_not_found", f"pod {pod.name!r} has no container {container!r}")
-    return sum(_stated(pod.name, found.name, found.requests, resource) for found in counted)
+    return sum(_container_request(pod.name, candidate.name, candidate.requests, resource) for candidate in counted)
 
 
-def _of_whole_pod(pod: ScaledPod, resource: str) -> int:
+def _pod_level_request(pod: ScaledPod, resource: str) -> int:
     containers, init = (
-        tuple(ContainerResources(one.name, one.requests, restart_always=one.restart_always) for one in group)
+        tuple(ContainerResources(container.name, container.requests, restart_always=container.restart_always) for container in group)
         for group in (pod.containers, pod.init_containers)
     )
-    whole = pod_requests(AdmittedPod(containers, init, requests=pod.pod_requests))
-    if resource not in whole:
+    totals = pod_requests(AdmittedPod(containers, init, requests=pod.pod_requests))
+    if resource not in totals:
         raise MetricUnavailable("missing_request", f"pod {pod.name!r} has no {resource} request")
-    return int(whole[resource])
+    return int(totals[resource])
 
 
-def _stated(pod: str, container: str, requests: Mapping[str, int], resource: str) -> int:
+def _container_request(pod: str, container: str, requests: Mapping[str, int], resource: str) -> int:
     if resource not in requests:
         raise MetricUnavailable(
             "missing_request", f"container {container!r} of pod {pod!r} has no {resource} request"

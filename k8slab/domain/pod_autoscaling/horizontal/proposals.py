@@ -59,13 +59,13 @@ def utilization_ratio(usage: Mapping[str, int], requests: Mapping[str, int], tar
     if requested == 0:
         raise MetricUnavailable("no_metrics_match_pods", "no pod has both a sample and a request")
     used = sum(usage[pod] for pod in both)
-    utilization = _truncated(used * 100, requested)
-    return Ratio(utilization / target_percent, _truncated(used, len(both)), utilization)
+    utilization = _divide_truncating(used * 100, requested)
+    return Ratio(utilization / target_percent, _divide_truncating(used, len(both)), utilization)
 
 
 def usage_ratio(usage: Mapping[str, int], target: int) -> Ratio:
     """Return the truncated average usage divided by the target."""
-    average = _truncated(sum(usage.values()), len(usage))
+    average = _divide_truncating(sum(usage.values()), len(usage))
     return Ratio(average / target, average)
 
 
@@ -84,11 +84,11 @@ def utilization_proposal(
 
     Raises MetricUnavailable with code "no_metrics_returned", "no_metrics_match_pods" or "missing_request".
     """
-    groups, usage = _counted(pods, samples, resource, config, now_ns)
+    groups, usage = _usable_samples(pods, samples, resource, config, now_ns)
     requests = requests_of(pods, resource, container, pod_level_resources=config.pod_level_resources)
     # Assume that pods without a sample use 100% of their request, or the target if that is higher.
     fallback = {pod: requests[pod] * max(100, target_percent) // 100 for pod in groups.missing}
-    return _damped(
+    return _dampened_proposal(
         groups,
         usage,
         fallback,
@@ -112,9 +112,9 @@ def average_proposal(
 
     Raises MetricUnavailable if no ready pod has a sample.
     """
-    groups, usage = _counted(pods, samples, resource, config, now_ns)
+    groups, usage = _usable_samples(pods, samples, resource, config, now_ns)
     fallback = dict.fromkeys(groups.missing, target)
-    return _damped(
+    return _dampened_proposal(
         groups, usage, fallback, current, lambda known: usage_ratio(known, target), tolerance or config.tolerance
     )
 
@@ -130,11 +130,11 @@ def value_proposal(
     Raises MetricUnavailable with code "no_metrics_returned" if there is no value, or "no_pods" if the selector matches
     no pod. Multiplying by zero would scale a workload to its minimum only because its pods do not exist yet.
     """
-    usage = _summed(values)
+    usage = _saturating_sum(values)
     ratio = usage / target
     if spec_replicas == 0:
         return Proposal(_replicas(ratio), usage)
-    if tolerance.holds(ratio):
+    if tolerance.contains(ratio):
         return Proposal(spec_replicas, usage)
     if not pods:
         raise MetricUnavailable("no_pods", "the selector matches no pod")
@@ -147,17 +147,17 @@ def per_pod_proposal(values: Collection[int], status_replicas: int, target: int,
 
     The average is over status.replicas. Raises MetricUnavailable with code "no_metrics_returned" if there is no value.
     """
-    usage = _summed(values)
+    usage = _saturating_sum(values)
     if status_replicas == 0:
         # Upstream divides by zero here, so the ratio is always outside the tolerance.
         return Proposal(_replicas(usage / target), usage)
     # A saturated sum has no meaningful per-pod average.
-    each = MAX_INT64 if float(usage) >= MAX_INT64 else math.ceil(usage / status_replicas)
+    per_pod = MAX_INT64 if float(usage) >= MAX_INT64 else math.ceil(usage / status_replicas)
     ratio = usage / (float(target) * status_replicas)
-    return Proposal(status_replicas if tolerance.holds(ratio) else _replicas(usage / target), each)
+    return Proposal(status_replicas if tolerance.contains(ratio) else _replicas(usage / target), per_pod)
 
 
-def _counted(
+def _usable_samples(
     pods: Sequence[ScaledPod], samples: Samples, resource: str, config: HpaConfig, now_ns: int
 ) -> tuple[PodGroups, dict[str, int]]:
     groups = group_pods(pods, samples, resource, config.readiness, now_ns)
@@ -168,7 +168,7 @@ def _counted(
     return groups, usage
 
 
-def _damped(
+def _dampened_proposal(
     groups: PodGroups,
     usage: dict[str, int],
     fallback: Mapping[str, int],
@@ -184,11 +184,11 @@ def _damped(
     first = ratio_of(usage)
     rebalance = bool(groups.unready) and first.ratio > 1.0
 
-    def told(replicas: int) -> Proposal:
+    def proposal(replicas: int) -> Proposal:
         return Proposal(replicas, first.usage, first.utilization)
 
     if not rebalance and not groups.missing:
-        return told(current if tolerance.holds(first.ratio) else _replicas(first.ratio * groups.ready_count))
+        return proposal(current if tolerance.contains(first.ratio) else _replicas(first.ratio * groups.ready_count))
     filled = dict(usage)
     if first.ratio < 1.0:
         filled |= fallback
@@ -197,20 +197,20 @@ def _damped(
     if rebalance:
         filled |= dict.fromkeys(groups.unready, 0)
     second = ratio_of(filled).ratio
-    turned = (first.ratio < 1.0 < second) or (second < 1.0 < first.ratio)
-    if turned or tolerance.holds(second):
-        return told(current)
+    flipped = (first.ratio < 1.0 < second) or (second < 1.0 < first.ratio)
+    if flipped or tolerance.contains(second):
+        return proposal(current)
     replicas = _replicas(second * len(filled))
     if (second < 1.0 and replicas > current) or (second > 1.0 and replicas < current):
-        return told(current)
-    return told(replicas)
+        return proposal(current)
+    return proposal(replicas)
 
 
-def _replicas(wanted: float) -> int:
-    return max(-MAX_INT32 - 1, min(math.ceil(wanted), MAX_INT32))
+def _replicas(proposed: float) -> int:
+    return max(-MAX_INT32 - 1, min(math.ceil(proposed), MAX_INT32))
 
 
-def _summed(values: Collection[int]) -> int:
+def _saturating_sum(values: Collection[int]) -> int:
     if not values:
         raise MetricUnavailable("no_metrics_returned", "the metric has no series")
     total = 0
@@ -221,7 +221,7 @@ def _summed(values: Collection[int]) -> int:
     return total
 
 
-def _truncated(dividend: int, divisor: int) -> int:
+def _divide_truncating(dividend: int, divisor: int) -> int:
     """Divide, truncating toward zero as Go does."""
     quotient = abs(dividend) // abs(divisor)
     return quotient if (dividend < 0) == (divisor < 0) else -quotient

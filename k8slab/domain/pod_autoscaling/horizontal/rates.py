@@ -24,7 +24,7 @@ class ScaleEvent:
     outdated: bool = False
 
 
-Events = tuple[ScaleEvent, ...]
+ScaleEvents = tuple[ScaleEvent, ...]
 
 
 @dataclass(frozen=True)
@@ -35,35 +35,35 @@ class Limited:
     reason: str
 
 
-def clamp(current: int, desired: int, least: int, most: int, factor: float = 2.0, minimum: float = 4.0) -> Limited:
+def clamp(current: int, desired: int, min_replicas: int, max_replicas: int, factor: float = 2.0, minimum: float = 4.0) -> Limited:
     """Limit an HPA without spec.behavior to its replica bounds and to max(factor * current, minimum).
 
     >>> clamp(3, 50, 1, 100), clamp(3, 0, 1, 100)
     (Limited(replicas=6, reason='ScaleUpLimit'), Limited(replicas=1, reason='TooFewReplicas'))
     """
     up_limit = int(max(factor * current, minimum))
-    ceiling = Limited(up_limit, "ScaleUpLimit") if most > up_limit else Limited(most, "TooManyReplicas")
-    if desired < least:
-        return Limited(least, "TooFewReplicas")
+    ceiling = Limited(up_limit, "ScaleUpLimit") if max_replicas > up_limit else Limited(max_replicas, "TooManyReplicas")
+    if desired < min_replicas:
+        return Limited(min_replicas, "TooFewReplicas")
     return ceiling if desired > ceiling.replicas else Limited(desired, WITHIN_RANGE)
 
 
 def limit_rate(
-    current: int, desired: int, least: int, most: int, behavior: Behavior, ups: Events, downs: Events, now_ns: int
+    current: int, desired: int, min_replicas: int, max_replicas: int, behavior: Behavior, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int
 ) -> Limited:
     """Limit an HPA with spec.behavior to its replica bounds and to the policies of the scaling direction."""
     if desired > current:
-        limit = max(current, scale_up_limit(current, behavior.scale_up, ups, downs, now_ns))
-        ceiling = Limited(limit, "ScaleUpLimit") if most > limit else Limited(most, "TooManyReplicas")
+        limit = max(current, scale_up_limit(current, behavior.scale_up, up_events, down_events, now_ns))
+        ceiling = Limited(limit, "ScaleUpLimit") if max_replicas > limit else Limited(max_replicas, "TooManyReplicas")
         return ceiling if desired > ceiling.replicas else Limited(desired, WITHIN_RANGE)
     if desired < current:
-        limit = min(current, scale_down_limit(current, behavior.scale_down, ups, downs, now_ns))
-        floor = Limited(limit, "ScaleDownLimit") if least < limit else Limited(least, "TooFewReplicas")
+        limit = min(current, scale_down_limit(current, behavior.scale_down, up_events, down_events, now_ns))
+        floor = Limited(limit, "ScaleDownLimit") if min_replicas < limit else Limited(min_replicas, "TooFewReplicas")
         return floor if desired < floor.replicas else Limited(desired, WITHIN_RANGE)
     return Limited(desired, WITHIN_RANGE)
 
 
-def scale_up_limit(current: int, rules: ScalingRules, ups: Events, downs: Events, now_ns: int) -> int:
+def scale_up_limit(current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
     """Return the highest replica count that the scale-up policies allow.
 
     Each policy starts from the replica count at the start of its period. Percentages are rounded up, because a
@@ -75,11 +75,11 @@ def scale_up_limit(current: int, rules: ScalingRules, ups: Events, downs: Events
     return select(
         start + policy.value if policy.type == "Pods" else math.ceil(start * (1 + policy.value / 100))
         for policy in rules.policies
-        for start in [_at_period_start(current, policy, ups, downs, now_ns)]
+        for start in [_at_period_start(current, policy, up_events, down_events, now_ns)]
     )
 
 
-def scale_down_limit(current: int, rules: ScalingRules, ups: Events, downs: Events, now_ns: int) -> int:
+def scale_down_limit(current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
     """Return the lowest replica count that the scale-down policies allow.
 
     selectPolicy Max selects the largest change, which is the lowest count.
@@ -90,7 +90,7 @@ def scale_down_limit(current: int, rules: ScalingRules, ups: Events, downs: Even
     return select(
         start - policy.value if policy.type == "Pods" else int(start * (1 - policy.value / 100))
         for policy in rules.policies
-        for start in [_at_period_start(current, policy, ups, downs, now_ns)]
+        for start in [_at_period_start(current, policy, up_events, down_events, now_ns)]
     )
 
 
@@ -99,7 +99,7 @@ def change_within(events: Iterable[ScaleEvent], period_seconds: int, now_ns: int
     return sum(event.change for event in events if now_ns - event.at_ns < period_seconds * SECOND_NS)
 
 
-def store_event(events: Events, change: int, rules: ScalingRules | None, now_ns: int) -> Events:
+def store_event(events: ScaleEvents, change: int, rules: ScalingRules | None, now_ns: int) -> ScaleEvents:
     """Return the history with one more event. No history is kept without spec.behavior.
 
     Events older than the longest policy period are marked outdated, and the new event overwrites the last of them.
@@ -116,6 +116,6 @@ def store_event(events: Events, change: int, rules: ScalingRules | None, now_ns:
     return (*marked, new)
 
 
-def _at_period_start(current: int, policy: ScalingPolicy, ups: Events, downs: Events, now_ns: int) -> int:
-    added = change_within(ups, policy.period_seconds, now_ns)
-    return current - added + change_within(downs, policy.period_seconds, now_ns)
+def _at_period_start(current: int, policy: ScalingPolicy, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
+    added = change_within(up_events, policy.period_seconds, now_ns)
+    return current - added + change_within(down_events, policy.period_seconds, now_ns)

@@ -17,7 +17,7 @@ class Recommendation:
     at_ns: int
 
 
-Log = tuple[Recommendation, ...]
+RecommendationLog = tuple[Recommendation, ...]
 
 
 @dataclass(frozen=True)
@@ -25,20 +25,20 @@ class Stabilized:
     """The replica count after stabilization, and the log including the new recommendation."""
 
     replicas: int
-    log: Log
+    log: RecommendationLog
     reason: str
 
 
-def stabilize(log: Log, desired: int, window_ns: int, now_ns: int) -> Stabilized:
+def stabilize(log: RecommendationLog, desired: int, window_ns: int, now_ns: int) -> Stabilized:
     """Without spec.behavior, use the highest recommendation in the window, including its boundary."""
     old = [slot for slot, past in enumerate(log) if now_ns - past.at_ns > window_ns]
     recent = [past.replicas for past in log if now_ns - past.at_ns <= window_ns]
     replicas = max([desired, *recent])
-    return Stabilized(replicas, _stored(log, old, Recommendation(desired, now_ns)), "ScaleDownStabilized")
+    return Stabilized(replicas, _store(log, old, Recommendation(desired, now_ns)), "ScaleDownStabilized")
 
 
 def stabilize_with_behavior(
-    log: Log, current: int, desired: int, up_window_ns: int, down_window_ns: int, now_ns: int
+    log: RecommendationLog, current: int, desired: int, up_window_ns: int, down_window_ns: int, now_ns: int
 ) -> Stabilized:
     """Clamp `current` between the up window's minimum and the down window's maximum.
 
@@ -50,10 +50,10 @@ def stabilize_with_behavior(
     old = [slot for slot, past in enumerate(log) if now_ns - past.at_ns > max(up_window_ns, down_window_ns)]
     replicas = min(max(current, up), down)
     reason = "ScaleUpStabilized" if desired >= current else "ScaleDownStabilized"
-    return Stabilized(replicas, _stored(log, old, Recommendation(desired, now_ns)), reason)
+    return Stabilized(replicas, _store(log, old, Recommendation(desired, now_ns)), reason)
 
 
-def _stored(log: Log, old: list[int], new: Recommendation) -> Log:
+def _store(log: RecommendationLog, old: list[int], new: Recommendation) -> RecommendationLog:
     """Return the log with `new` in the last expired slot, or appended if no slot has expired."""
     if not old:
         return (*log, new)

@@ -17,10 +17,10 @@ from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     utilization_proposal,
     value_proposal,
 )
-from k8slab.domain.pod_autoscaling.horizontal.rates import Events, Limited, clamp, limit_rate, store_event
+from k8slab.domain.pod_autoscaling.horizontal.rates import Limited, ScaleEvents, clamp, limit_rate, store_event
 from k8slab.domain.pod_autoscaling.horizontal.recommendations import (
-    Log,
     Recommendation,
+    RecommendationLog,
     Stabilized,
     stabilize,
     stabilize_with_behavior,
@@ -59,9 +59,9 @@ class Condition:
 class HpaMemory:
     """The controller's history for one autoscaler. `recommendations` is None before the first sync."""
 
-    recommendations: Log | None = None
-    up_events: Events = ()
-    down_events: Events = ()
+    recommendations: RecommendationLog | None = None
+    up_events: ScaleEvents = ()
+    down_events: ScaleEvents = ()
 
 
 @dataclass(frozen=True)
@@ -112,18 +112,18 @@ def decide(
     if memory.recommendations is None:
         # This initial recommendation prevents a restarted controller from scaling down immediately.
         memory = replace(memory, recommendations=(Recommendation(spec, now_ns),))
-    begun = HpaDecision(spec, False, {"AbleToScale": Condition("True", "SucceededGetScale")}, memory)
+    decision = HpaDecision(spec, False, {"AbleToScale": Condition("True", "SucceededGetScale")}, memory)
     if spec == 0 and hpa.min_replicas != 0:
-        return _inactive(begun, "ScalingDisabled")
+        return _inactive(decision, "ScalingDisabled")
     if not hpa.min_replicas <= spec <= hpa.max_replicas:
         bound = min(max(spec, hpa.min_replicas), hpa.max_replicas)
-        return replace(begun, desired_replicas=bound, rescale=True)
+        return replace(decision, desired_replicas=bound, rescale=True)
     if target.selector_fault:
-        return _inactive(begun, target.selector_fault)
-    return _by_metrics(hpa, target, readings, begun, config, now_ns)
+        return _inactive(decision, target.selector_fault)
+    return _decide_from_metrics(hpa, target, readings, decision, config, now_ns)
 
 
-def settle(
+def record_write(
     hpa: HorizontalPodAutoscaler, decision: HpaDecision, spec_replicas: int, now_ns: int, *, written: bool
 ) -> HpaDecision:
     """Update a decision after the scale write succeeded or failed. Return it unchanged if it needs no write.
@@ -158,11 +158,11 @@ def tolerance_of(hpa: HorizontalPodAutoscaler, config: HpaConfig) -> Tolerance:
     )
 
 
-def _by_metrics(
+def _decide_from_metrics(
     hpa: HorizontalPodAutoscaler,
     target: ScaleTarget,
     readings: Sequence[Reading],
-    begun: HpaDecision,
+    decision: HpaDecision,
     config: HpaConfig,
     now_ns: int,
 ) -> HpaDecision:
@@ -177,11 +177,11 @@ def _by_metrics(
         except MetricUnavailable:
             proposals.append(None)
             failed = failed or _FAILED.get(metric.type, "InvalidMetricSourceType")
-    wanted = max((proposal.replicas for proposal in proposals if proposal is not None), default=None)
-    begun = replace(begun, proposals=proposals)
-    if wanted is None or (failed and wanted < target.spec_replicas):
-        return _inactive(begun, failed)
-    return _normalized(hpa, target.spec_replicas, wanted, begun, config, now_ns)
+    proposed = max((proposal.replicas for proposal in proposals if proposal is not None), default=None)
+    decision = replace(decision, proposals=proposals)
+    if proposed is None or (failed and proposed < target.spec_replicas):
+        return _inactive(decision, failed)
+    return _normalize(hpa, target.spec_replicas, proposed, decision, config, now_ns)
 
 
 def _proposal(
@@ -209,36 +209,36 @@ def _proposal(
     )  # fmt: skip
 
 
-def _normalized(
-    hpa: HorizontalPodAutoscaler, spec: int, wanted: int, begun: HpaDecision, config: HpaConfig, now_ns: int
+def _normalize(
+    hpa: HorizontalPodAutoscaler, spec: int, proposed: int, decision: HpaDecision, config: HpaConfig, now_ns: int
 ) -> HpaDecision:
-    stabilized, limited = _limited(hpa, spec, wanted, begun.memory, config, now_ns)
+    stabilized, limited = _stabilize_and_limit(hpa, spec, proposed, decision.memory, config, now_ns)
     conditions = {
-        "AbleToScale": Condition("True", "ReadyForNewScale" if stabilized.replicas == wanted else stabilized.reason),
+        "AbleToScale": Condition("True", "ReadyForNewScale" if stabilized.replicas == proposed else stabilized.reason),
         "ScalingActive": Condition("True", "ValidMetricFound"),
         "ScalingLimited": Condition(str(limited.replicas != stabilized.replicas), limited.reason),
     }
     return replace(
-        begun,
+        decision,
         desired_replicas=limited.replicas,
         rescale=limited.replicas != spec,
         conditions=conditions,
-        memory=replace(begun.memory, recommendations=stabilized.log),
+        memory=replace(decision.memory, recommendations=stabilized.log),
     )
 
 
-def _limited(
-    hpa: HorizontalPodAutoscaler, spec: int, wanted: int, memory: HpaMemory, config: HpaConfig, now_ns: int
+def _stabilize_and_limit(
+    hpa: HorizontalPodAutoscaler, spec: int, proposed: int, memory: HpaMemory, config: HpaConfig, now_ns: int
 ) -> tuple[Stabilized, Limited]:
     log, behavior = memory.recommendations or (), hpa.behavior
     if behavior is None:
-        stabilized = stabilize(log, wanted, config.downscale_stabilization_ns, now_ns)
+        stabilized = stabilize(log, proposed, config.downscale_stabilization_ns, now_ns)
         return stabilized, clamp(
             spec, stabilized.replicas, hpa.min_replicas, hpa.max_replicas,
             config.scale_up_limit_factor, config.scale_up_limit_minimum,
         )  # fmt: skip
     stabilized = stabilize_with_behavior(
-        log, spec, wanted,
+        log, spec, proposed,
         (behavior.scale_up.stabilization_window_seconds or 0) * SECOND_NS,
         (behavior.scale_down.stabilization_window_seconds or 0) * SECOND_NS,
         now_ns,
@@ -249,5 +249,5 @@ def _limited(
     )  # fmt: skip
 
 
-def _inactive(begun: HpaDecision, reason: str) -> HpaDecision:
-    return replace(begun, conditions={**begun.conditions, "ScalingActive": Condition("False", reason)})
+def _inactive(decision: HpaDecision, reason: str) -> HpaDecision:
+    return replace(decision, conditions={**decision.conditions, "ScalingActive": Condition("False", reason)})

@@ -75,7 +75,7 @@ class Tolerance:
     down: float = 0.1
     up: float = 0.1
 
-    def holds(self, ratio: float) -> bool:
+    def contains(self, ratio: float) -> bool:
         return 1.0 - self.down <= ratio <= 1.0 + self.up
 
 
@@ -164,19 +164,19 @@ def with_defaults(
 ) -> Behavior:
     """Return spec.behavior with Kubernetes defaults for all omitted fields."""
     return Behavior(
-        _filled(scale_up, 0, DEFAULT_UP_POLICIES),
-        _filled(scale_down, downscale_stabilization_seconds, DEFAULT_DOWN_POLICIES),
+        _rules_with_defaults(scale_up, 0, DEFAULT_UP_POLICIES),
+        _rules_with_defaults(scale_down, downscale_stabilization_seconds, DEFAULT_DOWN_POLICIES),
     )
 
 
-def _filled(rules: ScalingRules | None, window_seconds: int, policies: tuple[ScalingPolicy, ...]) -> ScalingRules:
-    given = rules if rules is not None else ScalingRules()
-    window = given.stabilization_window_seconds
+def _rules_with_defaults(rules: ScalingRules | None, window_seconds: int, policies: tuple[ScalingPolicy, ...]) -> ScalingRules:
+    specified = rules if rules is not None else ScalingRules()
+    window = specified.stabilization_window_seconds
     return ScalingRules(
         window_seconds if window is None else window,
-        given.select_policy or "Max",
-        policies if given.policies is None else given.policies,
-        given.tolerance,
+        specified.select_policy or "Max",
+        policies if specified.policies is None else specified.policies,
+        specified.tolerance,
     )
 
 

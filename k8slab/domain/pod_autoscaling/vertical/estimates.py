@@ -33,7 +33,7 @@ class Amounts:
 
 
 @dataclass(frozen=True)
-class History:
+class SampleHistory:
     """The times of a container's first and last samples, and its number of CPU samples."""
 
     first_ns: int
@@ -74,15 +74,15 @@ def amount_of(value: float) -> int:
     return MAX_AMOUNT if value > MAX_AMOUNT else int(value)
 
 
-def confidence(history: History, interval_ns: int = CONFIDENCE_INTERVAL_NS) -> float:
+def confidence(history: SampleHistory, interval_ns: int = CONFIDENCE_INTERVAL_NS) -> float:
     """Return the history length in days: the lesser of its time span and its CPU samples at one per minute."""
     minutes = interval_ns / (60 * 10**9)
     return min((history.last_ns - history.first_ns) / interval_ns, history.cpu_samples / minutes)
 
 
-def with_confidence(amounts: Amounts, multiplier: float, exponent: float, trust: float) -> Amounts:
+def with_confidence(amounts: Amounts, multiplier: float, exponent: float, confidence_days: float) -> Amounts:
     """Return amount * (1 + multiplier / confidence) ^ exponent, which widens bounds for short histories."""
-    factor = math.pow(1.0 + (multiplier / trust if trust > 0 else math.inf), exponent)
+    factor = math.pow(1.0 + (multiplier / confidence_days if confidence_days > 0 else math.inf), exponent)
     return _scaled(amounts, factor)
 
 
@@ -111,7 +111,7 @@ def oom_memory_bytes(request_bytes: int, recent_peak_bytes: int) -> int:
 def recommend(
     cpu_cores: DecayingHistogram,
     memory_bytes: DecayingHistogram,
-    history: History,
+    history: SampleHistory,
     containers: int = 1,
     policy: ResourcePolicy | None = None,
 ) -> Recommendation:
@@ -122,21 +122,21 @@ def recommend(
     """
     if containers < 1:
         raise InputError(f"containers={containers}; expected 1 or more")
-    trust = confidence(history)
+    confidence_days = confidence(history)
     minimum = Amounts(POD_MIN_CPU_MILLI // containers, POD_MIN_MEMORY_BYTES // containers)
 
-    def estimated(share: float, multiplier: float = 0.0, exponent: float = 1.0) -> Amounts:
-        cpu, memory = cpu_cores.percentile(share) * 1000, memory_bytes.percentile(share)
-        found = with_margin(Amounts(amount_of(cpu), amount_of(memory)))
+    def estimate(quantile: float, multiplier: float = 0.0, exponent: float = 1.0) -> Amounts:
+        cpu, memory = cpu_cores.percentile(quantile) * 1000, memory_bytes.percentile(quantile)
+        amounts = with_margin(Amounts(amount_of(cpu), amount_of(memory)))
         if multiplier:
-            found = with_confidence(found, multiplier, exponent, trust)
-        return _within(at_least(found, minimum), policy or ResourcePolicy())
+            amounts = with_confidence(amounts, multiplier, exponent, confidence_days)
+        return _within(at_least(amounts, minimum), policy or ResourcePolicy())
 
-    return Recommendation(estimated(TARGET), estimated(LOWER, 0.001, -2.0), estimated(UPPER, 1.0, 1.0))
+    return Recommendation(estimate(TARGET), estimate(LOWER, 0.001, -2.0), estimate(UPPER, 1.0, 1.0))
 
 
 def recommend_all(
-    histograms: Mapping[str, tuple[DecayingHistogram, DecayingHistogram, History]],
+    histograms: Mapping[str, tuple[DecayingHistogram, DecayingHistogram, SampleHistory]],
     policies: Mapping[str, ResourcePolicy] | None = None,
 ) -> dict[str, Recommendation]:
     """Return the recommendation for each container of a pod, by name."""

@@ -70,17 +70,17 @@ class ExponentialBuckets:
 
     @property
     def count(self) -> int:
-        return math.ceil(self._place(self.max_value)) + 1
+        return math.ceil(self._position(self.max_value)) + 1
 
     def find(self, value: float) -> int:
         if value < self.first_bucket_size:
             return 0
-        return min(int(self._place(value)), self.count - 1)
+        return min(int(self._position(value)), self.count - 1)
 
     def start(self, bucket: int) -> float:
         return self.first_bucket_size * (_power(self.ratio, bucket) - 1) / (self.ratio - 1)
 
-    def _place(self, value: float) -> float:
+    def _position(self, value: float) -> float:
         return math.log(value * (self.ratio - 1) / self.first_bucket_size + 1) / math.log(self.ratio)
 
 
@@ -133,10 +133,10 @@ class DecayingHistogram:
     def subtract(self, value: float, weight: float, at_ns: int) -> None:
         """Remove a sample, such as an interval's peak that a higher peak replaces. Weights never become negative."""
         decayed, bucket = weight * self._decay(at_ns), self.buckets.find(value)
-        self._weights[bucket] = self._less(float(self._weights[bucket]), decayed)
-        self._total = self._less(self._total, decayed)
+        self._weights[bucket] = self._subtract_weight(float(self._weights[bucket]), decayed)
+        self._total = self._subtract_weight(self._total, decayed)
 
-    def percentile(self, share: float) -> float:
+    def percentile(self, quantile: float) -> float:
         """Return the end of the first bucket at which the cumulative weight reaches `quantile`, or 0 if empty.
 
         The last bucket is unbounded, so its start is returned instead. A quantile below 0 selects the first non-empty
@@ -146,7 +146,7 @@ class DecayingHistogram:
         if not len(filled):
             return 0.0
         first, last = int(filled[0]), int(filled[-1])
-        threshold, partial, bucket = share * self._total, 0.0, first
+        threshold, partial, bucket = quantile * self._total, 0.0, first
         while bucket < last:
             partial += float(self._weights[bucket])
             if partial >= threshold:
@@ -154,7 +154,7 @@ class DecayingHistogram:
             bucket += 1
         return self.buckets.start(min(bucket + 1, self.buckets.count - 1))
 
-    def _less(self, amount: float, weight: float) -> float:
+    def _subtract_weight(self, amount: float, weight: float) -> float:
         """Subtract a weight and drop any remainder below epsilon, because rounding residue can move the median."""
         left = amount - weight
         return left if left >= self.buckets.epsilon else 0.0

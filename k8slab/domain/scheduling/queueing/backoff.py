@@ -56,18 +56,18 @@ class Backoff:
         """Return the start of the window in which the backoff ends, or None if there is no backoff."""
         if failures == 0 or self.max_ns == 0:
             return None
-        return aligned(since_ns + self.duration_ns(failures))
+        return window_start(since_ns + self.duration_ns(failures))
 
 
-def aligned(at_ns: int) -> int:
+def window_start(at_ns: int) -> int:
     """Round a time down to the start of its one-second window."""
     return at_ns - at_ns % WINDOW_NS
 
 
-def waits(expiry_ns: int | None, now_ns: int) -> bool:
+def is_backing_off(expiry_ns: int | None, now_ns: int) -> bool:
     """Return whether a pod is still in backoff, which lasts until the end of its expiry window.
 
     >>> [waits(3 * SECOND_NS, now) for now in (3 * SECOND_NS, 4 * SECOND_NS - 1, 4 * SECOND_NS)]
     [True, True, False]
     """
-    return expiry_ns is not None and expiry_ns >= aligned(now_ns)
+    return expiry_ns is not None and expiry_ns >= window_start(now_ns)

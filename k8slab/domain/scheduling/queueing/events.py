@@ -174,14 +174,14 @@ class PodDeleted:
 
 
 @dataclass(frozen=True)
-class Forced:
+class ForcedRetry:
     """A retry regardless of hints, without any changed object. `key` selects one pod; None selects all."""
 
     key: str | None = None
 
 
-Event = NodeAdded | NodeUpdated | NodeDeleted | PodAdded | PodUpdated | PodDeleted | Forced
-Kinds = frozenset[str]
+Event = NodeAdded | NodeUpdated | NodeDeleted | PodAdded | PodUpdated | PodDeleted | ForcedRetry
+EventKinds = frozenset[str]
 
 # The event kinds that plugins register for: Kubernetes resource and action, most specific first.
 NODE_ADD: Final = "Node/Add"
@@ -199,7 +199,7 @@ POD_UPDATE: Final = "Pod/Update"
 FORCED: Final = "*"
 
 
-def kinds_of(event: Event) -> Kinds:
+def event_kinds(event: Event) -> EventKinds:
     """Return the kinds of an event; empty if nothing changed that a plugin can register for.
 
     >>> small, large = NodeInfo("n", allocatable={"cpu": 1}), NodeInfo("n", allocatable={"cpu": 2})
@@ -215,11 +215,11 @@ def kinds_of(event: Event) -> Kinds:
 
 
 _PLAIN_KINDS: Final[Mapping[type, str]] = {
-    NodeAdded: NODE_ADD, NodeDeleted: NODE_DELETE, PodAdded: POD_ADD, PodDeleted: POD_DELETE, Forced: FORCED,
+    NodeAdded: NODE_ADD, NodeDeleted: NODE_DELETE, PodAdded: POD_ADD, PodDeleted: POD_DELETE, ForcedRetry: FORCED,
 }  # fmt: skip
 
 
-def _node_changes(before: NodeInfo, after: NodeInfo) -> Kinds:
+def _node_changes(before: NodeInfo, after: NodeInfo) -> EventKinds:
     changes = {
         NODE_ALLOCATABLE: before.allocatable != after.allocatable,
         NODE_LABEL: before.labels != after.labels,
@@ -229,7 +229,7 @@ def _node_changes(before: NodeInfo, after: NodeInfo) -> Kinds:
     return frozenset(kind for kind, changed in changes.items() if changed)
 
 
-def _pod_changes(before: PodInfo, after: PodInfo) -> Kinds:
+def _pod_changes(before: PodInfo, after: PodInfo) -> EventKinds:
     changes = {
         POD_LABEL: before.labels != after.labels,
         POD_SCALE_DOWN: any(after.requests.get(name, 0) < amount for name, amount in before.requests.items()),
@@ -237,5 +237,5 @@ def _pod_changes(before: PodInfo, after: PodInfo) -> Kinds:
         # Compare counts, as kube-scheduler does: the API server allows adding tolerations, but not changing them.
         POD_TOLERATION: len(before.tolerations) != len(after.tolerations),
     }
-    found = frozenset(kind for kind, changed in changes.items() if changed)
-    return found or (frozenset({POD_UPDATE}) if before != after else frozenset())
+    kinds = frozenset(kind for kind, changed in changes.items() if changed)
+    return kinds or (frozenset({POD_UPDATE}) if before != after else frozenset())

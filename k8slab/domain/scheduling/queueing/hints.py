@@ -27,8 +27,8 @@ from k8slab.domain.scheduling.queueing.events import (
     POD_SCALE_DOWN,
     POD_TOLERATION,
     Event,
-    Forced,
-    Kinds,
+    EventKinds,
+    ForcedRetry,
     NodeAdded,
     NodeDeleted,
     NodeInfo,
@@ -37,7 +37,7 @@ from k8slab.domain.scheduling.queueing.events import (
     PodDeleted,
     PodInfo,
     PodUpdated,
-    kinds_of,
+    event_kinds,
 )
 from k8slab.domain.selectors import node_value_matches, selects, value_matches
 
@@ -48,7 +48,7 @@ HintFunction = Callable[[Event, PodInfo], bool]
 class Registration:
     """The kinds of events that may help a pod rejected by a plugin. `helps` checks a specific event."""
 
-    kinds: Kinds
+    kinds: EventKinds
     helps: HintFunction
 
 
@@ -64,21 +64,21 @@ def hint(plugin: str, event: Event, pod: PodInfo, hints: Hints | None = None) ->
     >>> hint("NodeName", NodeAdded(NodeInfo("n")), PodInfo("p"))
     True
     """
-    return helps(plugin, event, kinds_of(event), pod, IN_TREE if hints is None else hints)
+    return helps(plugin, event, event_kinds(event), pod, IN_TREE if hints is None else hints)
 
 
-def helps(plugin: str, event: Event, kinds: Kinds, pod: PodInfo, hints: Hints) -> bool:
+def helps(plugin: str, event: Event, kinds: EventKinds, pod: PodInfo, hints: Hints) -> bool:
     """Like `hint`, for an event whose kinds are already computed."""
-    if isinstance(event, Forced):
+    if isinstance(event, ForcedRetry):
         return event.key in (None, pod.key)
     if plugin not in hints:
         return bool(kinds)
-    return any(not kinds.isdisjoint(one.kinds) and one.helps(event, pod) for one in hints[plugin])
+    return any(not kinds.isdisjoint(item.kinds) and item.helps(event, pod) for item in hints[plugin])
 
 
-def registered(plugin: str, kinds: Kinds, hints: Hints) -> bool:
+def registered(plugin: str, kinds: EventKinds, hints: Hints) -> bool:
     """Return whether a plugin is registered for any of these event kinds."""
-    return plugin not in hints or any(not kinds.isdisjoint(one.kinds) for one in hints[plugin])
+    return plugin not in hints or any(not kinds.isdisjoint(item.kinds) for item in hints[plugin])
 
 
 def in_tree_hints(
@@ -95,18 +95,18 @@ def in_tree_hints(
         return _node_affinity(event, pod, added_required)
 
     def spread(event: Event, pod: PodInfo) -> bool:
-        own = tuple(one for one in pod.spec.spread if one.hard)
-        return _spreads(event, pod, own if pod.spec.spread else default_spread(pod))
+        hard = tuple(item for item in pod.spec.spread if item.hard)
+        return _spread_hint(event, pod, hard if pod.spec.spread else default_spread(pod))
 
     return {
-        "SchedulingGates": (_on(_gates_gone, POD_GATES_ELIMINATED),),
+        "SchedulingGates": (_on(_gates_removed, POD_GATES_ELIMINATED),),
         "NodeUnschedulable": (_on(_unschedulable, NODE_ADD, NODE_TAINT, POD_TOLERATION),),
         "NodeName": (_on(_always, NODE_ADD),),
         "TaintToleration": (_on(_taints, NODE_ADD, NODE_TAINT, POD_TOLERATION),),
         "NodeAffinity": (_on(affinity, NODE_ADD, NODE_LABEL),),
         "NodePorts": (_on(_always, NODE_ADD), _on(_ports_freed, POD_DELETE)),
         "NodeResourcesFit": (
-            _on(_node_has_room, NODE_ADD, NODE_ALLOCATABLE), _on(_room_freed, POD_DELETE, POD_SCALE_DOWN),
+            _on(_node_may_fit, NODE_ADD, NODE_ALLOCATABLE), _on(_capacity_freed, POD_DELETE, POD_SCALE_DOWN),
         ),
         "PodTopologySpread": (
             _on(spread, NODE_ADD, NODE_DELETE, NODE_LABEL, NODE_TAINT, POD_ADD, POD_LABEL, POD_TOLERATION, POD_DELETE),
@@ -135,7 +135,7 @@ def _never(event: Event, pod: PodInfo) -> bool:
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 
 
-def _gates_gone(event: Event, pod: PodInfo) -> bool:
+def _gates_removed(event: Event, pod: PodInfo) -> bool:
     return isinstance(event, PodUpdated) and event.after.key == pod.key and not event.after.spec.gates
 
 
@@ -146,7 +146,7 @@ def _unschedulable(event: Event, pod: PodInfo) -> bool:
         case NodeUpdated(before, after):
             return before.unschedulable and not after.unschedulable
         case PodUpdated(_, after):
-            return after.key == pod.key and any(one.tolerates(_CORDONED) for one in after.tolerations)
+            return after.key == pod.key and any(item.tolerates(_CORDONED) for item in after.tolerations)
     return False
 
 
@@ -163,21 +163,21 @@ def _taints(event: Event, pod: PodInfo) -> bool:
 
 def _tolerated(pod: PodInfo, node: NodeInfo) -> bool:
     hard = (taint for taint in node.taints if taint.effect in ("NoSchedule", "NoExecute"))
-    return all(any(one.tolerates(taint) for one in pod.tolerations) for taint in hard)
+    return all(any(item.tolerates(taint) for item in pod.tolerations) for taint in hard)
 
 
 def _node_affinity(event: Event, pod: PodInfo, added: NodeTerms | None) -> bool:
     match event:
         case NodeAdded(node):
-            return _terms_match(added, node) and _wanted(pod, node)
+            return _terms_match(added, node) and _matches_node(pod, node)
         case NodeUpdated(before, after):
             # The profile's terms are checked only against the new node, so v1.34 misses a change that makes a node
             # match just those terms.
-            return _terms_match(added, after) and _wanted(pod, after) and not _wanted(pod, before)
+            return _terms_match(added, after) and _matches_node(pod, after) and not _matches_node(pod, before)
     return False
 
 
-def _wanted(pod: PodInfo, node: NodeInfo) -> bool:
+def _matches_node(pod: PodInfo, node: NodeInfo) -> bool:
     selected = all(node.labels.get(key) == value for key, value in pod.spec.node_selector)
     return selected and _terms_match(pod.spec.node_required, node)
 
@@ -202,115 +202,115 @@ def _term_matches(term: NodeTerm, node: NodeInfo) -> bool:
 # -- capacity and ports ----------------------------------------------------------
 
 
-def _node_has_room(event: Event, pod: PodInfo) -> bool:
+def _node_may_fit(event: Event, pod: PodInfo) -> bool:
     match event:
         case NodeAdded(node):
             return _fits_empty(pod, node)
         case NodeUpdated(before, after):
             return _fits_empty(pod, after) and any(
-                after.allocatable.get(name, 0) > before.allocatable.get(name, 0) for name in (PODS, *_wants(pod))
+                after.allocatable.get(name, 0) > before.allocatable.get(name, 0) for name in (PODS, *_nonzero_requests(pod))
             )
     return False
 
 
 def _fits_empty(pod: PodInfo, node: NodeInfo) -> bool:
     # The event carries the node without its pods, so the check assumes an empty node.
-    enough = all(amount <= node.allocatable.get(name, 0) for name, amount in _wants(pod).items())
+    enough = all(amount <= node.allocatable.get(name, 0) for name, amount in _nonzero_requests(pod).items())
     return enough and node.allocatable.get(PODS, 0) >= 1
 
 
-def _wants(pod: PodInfo) -> dict[str, int]:
+def _nonzero_requests(pod: PodInfo) -> dict[str, int]:
     return {name: amount for name, amount in pod.requests.items() if amount > 0 and name != PODS}
 
 
-def _room_freed(event: Event, pod: PodInfo) -> bool:
+def _capacity_freed(event: Event, pod: PodInfo) -> bool:
     match event:
         case PodDeleted(gone):
-            return _held_a_node(gone)
+            return _had_node(gone)
         case PodUpdated(before, after):
             return after.key == pod.key or (
                 after.node != ""
-                and any(after.requests.get(name, 0) < before.requests.get(name, 0) for name in _wants(pod))
+                and any(after.requests.get(name, 0) < before.requests.get(name, 0) for name in _nonzero_requests(pod))
             )
     return False
 
 
 def _ports_freed(event: Event, pod: PodInfo) -> bool:
-    if not isinstance(event, PodDeleted) or not _held_a_node(event.pod):
+    if not isinstance(event, PodDeleted) or not _had_node(event.pod):
         return False
-    return any(wanted.conflicts(freed) for wanted in pod.spec.ports for freed in event.pod.spec.ports)
+    return any(requested.conflicts(freed) for requested in pod.spec.ports for freed in event.pod.spec.ports)
 
 
-def _held_a_node(pod: PodInfo) -> bool:
+def _had_node(pod: PodInfo) -> bool:
     return pod.node != "" or pod.nominated != ""
 
 
 # -- other pods --------------------------------------------------------------------
 
 
-def _spreads(event: Event, pod: PodInfo, constraints: tuple[SpreadConstraint, ...]) -> bool:
+def _spread_hint(event: Event, pod: PodInfo, constraints: tuple[SpreadConstraint, ...]) -> bool:
     match event:
         case NodeAdded(node) | NodeDeleted(node):
             return _has_keys(node, constraints)
         case NodeUpdated(before, after):
             return _domains_changed(before, after, constraints)
         case PodAdded(other) | PodDeleted(other):
-            return _spread_together(other, pod) and any(selects(one.selector, other.labels) for one in constraints)
+            return _counts_for_spread(other, pod) and any(selects(item.selector, other.labels) for item in constraints)
         case PodUpdated(before, after):
-            if not (_spread_together(before, pod) and _spread_together(after, pod)):
+            if not (_counts_for_spread(before, pod) and _counts_for_spread(after, pod)):
                 return False
             tolerates_more = after.key == pod.key and before.tolerations != after.tolerations
-            return any((tolerates_more and one.honor_taints) or _selects_one(one, before, after) for one in constraints)
+            return any((tolerates_more and item.honor_taints) or _match_changed(item, before, after) for item in constraints)
     return False
 
 
-def _selects_one(constraint: SpreadConstraint, before: PodInfo, after: PodInfo) -> bool:
+def _match_changed(constraint: SpreadConstraint, before: PodInfo, after: PodInfo) -> bool:
     return selects(constraint.selector, before.labels) != selects(constraint.selector, after.labels)
 
 
-def _spread_together(other: PodInfo, pod: PodInfo) -> bool:
+def _counts_for_spread(other: PodInfo, pod: PodInfo) -> bool:
     return other.key == pod.key or (other.node != "" and other.namespace == pod.namespace)
 
 
 def _has_keys(node: NodeInfo, constraints: tuple[SpreadConstraint, ...]) -> bool:
-    return all(one.topology_key in node.labels for one in constraints)
+    return all(item.topology_key in node.labels for item in constraints)
 
 
 def _domains_changed(before: NodeInfo, after: NodeInfo, constraints: tuple[SpreadConstraint, ...]) -> bool:
     had, has = _has_keys(before, constraints), _has_keys(after, constraints)
     if had != has:
         return True
-    moved = any(before.labels.get(one.topology_key) != after.labels.get(one.topology_key) for one in constraints)
+    moved = any(before.labels.get(item.topology_key) != after.labels.get(item.topology_key) for item in constraints)
     return has and (moved or before.taints != after.taints)
 
 
 def _pod_affinity(event: Event, pod: PodInfo) -> bool:
-    near, far = pod.spec.affinity, pod.spec.anti_affinity
+    affinity, anti_affinity = pod.spec.affinity, pod.spec.anti_affinity
     match event:
         case NodeAdded(node):
-            return bool(far) or any(term.topology_key in node.labels for term in near)
+            return bool(anti_affinity) or any(term.topology_key in node.labels for term in affinity)
         case NodeUpdated(before, after):
-            entered = any(_entered(term, before, after) for term in near)
-            return entered or any(_left(term, before, after) for term in far)
+            entered = any(_entered_domain(term, before, after) for term in affinity)
+            return entered or any(_left_domain(term, before, after) for term in anti_affinity)
         case PodAdded(other):
-            return other.node != "" and _matches_all(near, other)
+            return other.node != "" and _matches_all(affinity, other)
         case PodDeleted(other):
-            return other.node != "" and _matches_all(far, other)
+            return other.node != "" and _matches_all(anti_affinity, other)
         case PodUpdated(before, after):
             if before.node == "" or after.node == "":
                 return False
-            came = not _matches_all(near, before) and _matches_all(near, after)
-            went = _matches_all(far, before) and not _matches_all(far, after)
-            return came or went
+            now_matches = not _matches_all(affinity, before) and _matches_all(affinity, after)
+            stopped_matching = _matches_all(anti_affinity, before) and not _matches_all(anti_affinity, after)
+            return now_matches or stopped_matching
     return False
 
 
-def _entered(term: PodTerm, before: NodeInfo, after: NodeInfo) -> bool:
+def _entered_domain(term: PodTerm, before: NodeInfo, after: NodeInfo) -> bool:
     value = after.labels.get(term.topology_key)
     return value is not None and value != before.labels.get(term.topology_key)
 
 
-def _left(term: PodTerm, before: NodeInfo, after: NodeInfo) -> bool:
+def _left_domain(term: PodTerm, before: NodeInfo, after: NodeInfo) -> bool:
     value = before.labels.get(term.topology_key)
     return value is not None and value != after.labels.get(term.topology_key)
 
@@ -321,8 +321,8 @@ def _matches_all(terms: tuple[PodTerm, ...], other: PodInfo) -> bool:
 
 def _pod_term_matches(term: PodTerm, other: PodInfo) -> bool:
     # In v1.34, the namespace selector is evaluated against an empty label set here.
-    among = other.namespace in term.namespaces or selects(term.among, {})
-    return among and selects(term.selector, other.labels)
+    in_namespace = other.namespace in term.namespaces or selects(term.among, {})
+    return in_namespace and selects(term.selector, other.labels)
 
 
 IN_TREE: Final[Hints] = in_tree_hints()

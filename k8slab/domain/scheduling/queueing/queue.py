@@ -19,26 +19,26 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS, Backoff, waits
+from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS, Backoff, is_backing_off
 from k8slab.domain.scheduling.queueing.events import (
     Event,
-    Forced,
-    Kinds,
+    EventKinds,
+    ForcedRetry,
     PodAdded,
     PodDeleted,
     PodInfo,
     PodUpdated,
-    kinds_of,
+    event_kinds,
 )
 from k8slab.domain.scheduling.queueing.hints import IN_TREE, Hints, helps, registered
 from k8slab.errors import InputError, StateConflict
 
-Place = Literal["active", "backoff", "error", "unschedulable", "gated", "in flight", "gone"]
-LEFTOVER_EVERY_NS: Final = 30 * SECOND_NS
-LEFTOVER_AFTER_NS: Final = 300 * SECOND_NS
+SubQueue = Literal["active", "backoff", "error", "unschedulable", "gated", "in flight", "gone"]
+UNSCHEDULABLE_FLUSH_NS: Final = 30 * SECOND_NS
+MAX_UNSCHEDULABLE_NS: Final = 300 * SECOND_NS
 # A sort key is one integer: the int32 priority above a 48-bit sequence number.
 _SEQUENCE_BITS: Final = 48
-_TURN_BITS: Final = _SEQUENCE_BITS + 33
+_SORT_KEY_BITS: Final = _SEQUENCE_BITS + 33
 
 # The effect of an event on a pod: none, a retry after its backoff, or an immediate retry.
 Strategy = Literal["skip", "after backoff", "at once"]
@@ -71,7 +71,7 @@ class QueuedPodInfo:
     """
 
     pod: PodInfo
-    queue: Place
+    queue: SubQueue
     since_ns: int
     attempts: int
     unschedulable: int
@@ -91,7 +91,7 @@ class _Entry:
 
     def __init__(self, pod: PodInfo) -> None:
         self.pod = pod
-        self.place: Place = "in flight"
+        self.place: SubQueue = "in flight"
         self.since_ns = 0
         self.sequence = 0
         self.order = 0
@@ -104,7 +104,7 @@ class _Entry:
         self.first_event = 0
 
     @property
-    def turn(self) -> int:
+    def sort_key(self) -> int:
         """The sort key: higher priority first, then longer time in the queue, then earlier insertion.
 
         Time never decreases, so the sequence number alone gives the last two criteria.
@@ -184,12 +184,12 @@ class PodQueue:
         backoff: Backoff | None = None,
         hints: Hints | None = None,
         start_ns: int = 0,
-        leftover_ns: int = LEFTOVER_AFTER_NS,
+        leftover_ns: int = MAX_UNSCHEDULABLE_NS,
     ) -> None:
         if leftover_ns < 0:
             raise InputError(f"leftover_ns is {leftover_ns}; expected 0 or more")
         self._backoff = backoff or Backoff()
-        self._given_hints = hints
+        self._fixed_hints = hints
         self._hints = IN_TREE if hints is None else hints
         self._start_ns = start_ns
         self._leftover_ns = leftover_ns
@@ -197,9 +197,9 @@ class PodQueue:
         # A lower bound on the time of the next due transition.
         self._due_ns = start_ns
         self._entries: dict[str, _Entry] = {}
-        self._active, self._waiting, self._erred, self._pool = _Heap(), _Heap(), _Heap(), _Heap()
-        self._heaps: dict[Place, _Heap] = {
-            "active": self._active, "backoff": self._waiting, "error": self._erred, "unschedulable": self._pool,
+        self._active, self._backing_off, self._error_backoff, self._unschedulable = _Heap(), _Heap(), _Heap(), _Heap()
+        self._heaps: dict[SubQueue, _Heap] = {
+            "active": self._active, "backoff": self._backing_off, "error": self._error_backoff, "unschedulable": self._unschedulable,
         }  # fmt: skip
         # Unschedulable and gated pods by rejecting plugin, and the gating plugin of each gated pod.
         self._rejected: dict[str, dict[str, _Entry]] = {}
@@ -207,7 +207,7 @@ class PodQueue:
         self._held: set[str] = set()
         # In pop order. Finding the first item of a plain dict takes linear time after many deletions.
         self._in_flight: OrderedDict[str, _Entry] = OrderedDict()
-        self._events: list[tuple[Event, Kinds]] = []
+        self._events: list[tuple[Event, EventKinds]] = []
         self._first_event = 0
         self._sequence = 0
 
@@ -215,18 +215,18 @@ class PodQueue:
 
     def heed(self, hints: Hints) -> None:
         """Register queueing hints, unless the queue was created with hints. Call this before adding pods."""
-        if self._given_hints is None:
+        if self._fixed_hints is None:
             self._hints = hints
 
     def add(self, pod: PodInfo, now_ns: int) -> None:
         """Add a new pod. Raises StateConflict if the queue already has its key."""
         self.flush(now_ns)
-        known = self._entries.get(pod.key)
-        if known is not None and known.place == "gone":
-            why = "it was deleted in flight and is not requeued yet; pods that share a name need different uids"
-            raise StateConflict(f"cannot add pod {pod.key!r}: {why}")
-        if known is not None:
-            raise StateConflict(f"cannot add pod {pod.key!r}: the queue already has this key ({known.place})")
+        existing = self._entries.get(pod.key)
+        if existing is not None and existing.place == "gone":
+            reason = "it was deleted in flight and is not requeued yet; pods that share a name need different uids"
+            raise StateConflict(f"cannot add pod {pod.key!r}: {reason}")
+        if existing is not None:
+            raise StateConflict(f"cannot add pod {pod.key!r}: the queue already has this key ({existing.place})")
         entry = _Entry(pod)
         self._entries[pod.key] = entry
         self._stamp(entry, now_ns)
@@ -238,10 +238,10 @@ class PodQueue:
         If the active queue is empty, the first pod in backoff is popped early, unless its backoff follows an error.
         """
         self.flush(now_ns)
-        entry = self._active.head() or self._waiting.head()
+        entry = self._active.head() or self._backing_off.head()
         if entry is None:
             return None
-        self._take_out(entry)
+        self._dequeue(entry)
         entry.attempts += 1
         entry.place = "in flight"
         entry.expiry_ns = None
@@ -252,13 +252,13 @@ class PodQueue:
 
     def done(self, pod: PodInfo) -> None:
         """Finish a popped pod that was bound or will not be requeued."""
-        entry = self._land(pod, "finish")
+        entry = self._end_flight(pod, "finish")
         if self._entries.get(pod.key) is entry:
             del self._entries[pod.key]
 
     def requeue_unschedulable(
         self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = (), *, now_ns: int
-    ) -> Place:
+    ) -> SubQueue:
         """Requeue a rejected pod. Return its sub-queue, or "gone" if it was deleted in flight.
 
         rejected_by : every plugin that rejected a node or the pod
@@ -266,21 +266,21 @@ class PodQueue:
 
         The events that occurred while the pod was in flight are evaluated here.
         """
-        refused, waited = _names(rejected_by, "rejected_by"), _names(pending, "pending")
-        if not refused and not waited:
+        rejecting, pending_plugins = _plugin_names(rejected_by, "rejected_by"), _plugin_names(pending, "pending")
+        if not rejecting and not pending_plugins:
             raise InputError(f"pod {pod.key!r}: no rejecting plugin is named; use requeue_error() for other failures")
         self.flush(now_ns)
-        return self._come_back(pod, refused, waited, now_ns)
+        return self._requeue(pod, rejecting, pending_plugins, now_ns)
 
-    def requeue_error(self, pod: PodInfo, now_ns: int) -> Place:
+    def requeue_error(self, pod: PodInfo, now_ns: int) -> SubQueue:
         """Requeue a pod after a failed API call or binding, or because there were no nodes.
 
         Its backoff depends on the number of consecutive errors, not on the events that occurred while it was in flight.
         """
         self.flush(now_ns)
-        return self._come_back(pod, frozenset(), frozenset(), now_ns)
+        return self._requeue(pod, frozenset(), frozenset(), now_ns)
 
-    def update(self, pod: PodInfo, now_ns: int) -> Place:
+    def update(self, pod: PodInfo, now_ns: int) -> SubQueue:
         """Replace a pending pod with its new version, and return its sub-queue. An unknown pod is added."""
         self.flush(now_ns)
         entry = self._entries.get(pod.key)
@@ -290,7 +290,7 @@ class PodQueue:
         before, entry.pod = entry.pod, pod
         if before == pod or entry.place == "gone":
             return entry.place
-        self._note_change(entry, PodUpdated(before, pod), now_ns)
+        self._on_pod_update(entry, PodUpdated(before, pod), now_ns)
         if before.nominated and before.nominated != pod.nominated:
             self.move_on(PodDeleted(before), now_ns)
         return entry.place
@@ -304,7 +304,7 @@ class PodQueue:
         if entry.place == "in flight":
             entry.place = "gone"
         else:
-            self._take_out(entry)
+            self._dequeue(entry)
             del self._entries[pod.key]
         self._held.discard(pod.key)
         if entry.pod.nominated:
@@ -317,17 +317,17 @@ class PodQueue:
         entry = self._entries.get(pod.key)
         if entry is None:
             return False
-        was = entry.place
-        if was in ("active", "gone"):
+        previous = entry.place
+        if previous in ("active", "gone"):
             return False
-        if was == "in flight":
-            self._record(Forced(pod.key))
+        if previous == "in flight":
+            self._record(ForcedRetry(pod.key))
             return False
-        if was in ("backoff", "error"):
-            self._take_out(entry)
+        if previous in ("backoff", "error"):
+            self._dequeue(entry)
             self._push_active(entry)
         else:
-            self._take_out(entry)
+            self._dequeue(entry)
             self._to_active(entry)
         return entry.place == "active"
 
@@ -341,12 +341,12 @@ class PodQueue:
 
     def move_on(self, event: Event, now_ns: int) -> int:
         """Requeue the pods that a cluster event may help, and return how many moved."""
-        _check(event)
+        _check_event(event)
         self.flush(now_ns)
-        kinds = kinds_of(event)
+        kinds = event_kinds(event)
         if not kinds:
             return 0
-        moved = self._move(self._concerned(event, kinds), event, kinds, now_ns)
+        moved = self._move(self._registered_for(event, kinds), event, kinds, now_ns)
         self._record(event)
         return moved
 
@@ -356,21 +356,21 @@ class PodQueue:
             return 0
         moved = 0
         if now_ns >= self._next_leftover_ns:
-            tick_ns = now_ns - (now_ns - self._start_ns) % LEFTOVER_EVERY_NS
-            self._next_leftover_ns = tick_ns + LEFTOVER_EVERY_NS
+            tick_ns = now_ns - (now_ns - self._start_ns) % UNSCHEDULABLE_FLUSH_NS
+            self._next_leftover_ns = tick_ns + UNSCHEDULABLE_FLUSH_NS
             moved += self._flush_leftover(tick_ns)
-        for heap in (self._waiting, self._erred):
-            while (entry := heap.head()) is not None and not waits(entry.expiry_ns, now_ns):
+        for heap in (self._backing_off, self._error_backoff):
+            while (entry := heap.head()) is not None and not is_backing_off(entry.expiry_ns, now_ns):
                 heap.discard(entry)
                 self._push_active(entry)
                 moved += 1
-        heads = [entry for heap in (self._waiting, self._erred) if (entry := heap.head()) is not None]
+        heads = [entry for heap in (self._backing_off, self._error_backoff) if (entry := heap.head()) is not None]
         self._due_ns = min([self._next_leftover_ns, *map(self._next_try_ns, heads)])
         return moved
 
     def next_flush_ns(self) -> int | None:
         """Return the time of the next due transition, or None if there is none."""
-        heads = (self._waiting.head(), self._erred.head(), self._pool.head())
+        heads = (self._backing_off.head(), self._error_backoff.head(), self._unschedulable.head())
         times = [self._next_try_ns(entry) for entry in heads if entry is not None]
         return min(times, default=None)
 
@@ -380,23 +380,23 @@ class PodQueue:
         """Return the number of queued pods, excluding those in flight."""
         return len(self._entries) - len(self._in_flight)
 
-    def counts(self) -> dict[Place, int]:
+    def counts(self) -> dict[SubQueue, int]:
         """Return the number of pods in each sub-queue."""
-        flying = sum(entry.place == "in flight" for entry in self._in_flight.values())
-        waiting: dict[Place, int] = {place: len(heap) for place, heap in self._heaps.items()}
-        return {**waiting, "gated": len(self._gated), "in flight": flying}
+        in_flight = sum(entry.place == "in flight" for entry in self._in_flight.values())
+        sizes: dict[SubQueue, int] = {place: len(heap) for place, heap in self._heaps.items()}
+        return {**sizes, "gated": len(self._gated), "in flight": in_flight}
 
     def get(self, pod: PodInfo) -> QueuedPodInfo | None:
         """Return a pod's status, or None if the queue does not have it."""
         entry = self._entries.get(pod.key)
-        return None if entry is None or entry.place == "gone" else self._told(entry)
+        return None if entry is None or entry.place == "gone" else self._status(entry)
 
     def pods(self) -> list[QueuedPodInfo]:
         """Return the status of all pods, by sub-queue and in order: active first, gated and in flight last."""
         heaps = self._heaps.values()
         gated = sorted((self._entries[key] for key in self._gated), key=lambda entry: entry.sequence)
-        flying = (entry for entry in self._in_flight.values() if entry.place == "in flight")
-        return [self._told(entry) for group in (*(heap.entries() for heap in heaps), gated, flying) for entry in group]
+        in_flight = (entry for entry in self._in_flight.values() if entry.place == "in flight")
+        return [self._status(entry) for group in (*(heap.entries() for heap in heaps), gated, in_flight) for entry in group]
 
     # -- transitions ---------------------------------------------------------------------
 
@@ -404,10 +404,10 @@ class PodQueue:
         self._sequence += 1
         entry.since_ns, entry.sequence = now_ns, self._sequence
 
-    def _come_back(self, pod: PodInfo, rejected_by: frozenset[str], pending: frozenset[str], now_ns: int) -> Place:
+    def _requeue(self, pod: PodInfo, rejected_by: frozenset[str], pending: frozenset[str], now_ns: int) -> SubQueue:
         first = self._in_flight[pod.key].first_event if pod.key in self._in_flight else 0
         missed = self._events[first - self._first_event :]
-        entry = self._land(pod, "requeue")
+        entry = self._end_flight(pod, "requeue")
         if entry.place == "gone":
             del self._entries[pod.key]
             return "gone"
@@ -418,21 +418,21 @@ class PodQueue:
         self._stamp(entry, now_ns)
         # Errors are counted separately, so that many rejections do not lengthen the backoff of the first error.
         entry.expiry_ns = self._backoff.expiry_ns(now_ns, entry.errors or entry.unschedulable)
-        strategies = {self._meaning(entry, event, kinds) for event, kinds in missed}
+        strategies = {self._strategy_for(entry, event, kinds) for event, kinds in missed}
         strategy: Strategy = "skip"
         if "at once" in strategies:
             strategy = "at once"
         elif is_error or "after backoff" in strategies:
             strategy = "after backoff"
-        self._place(entry, strategy, now_ns)
+        self._enqueue(entry, strategy, now_ns)
         return entry.place
 
-    def _land(self, pod: PodInfo, verb: str) -> _Entry:
+    def _end_flight(self, pod: PodInfo, action: str) -> _Entry:
         entry = self._in_flight.pop(pod.key, None)
         if entry is None:
-            known = self._entries.get(pod.key)
-            where = "not in the queue" if known is None else known.place
-            raise StateConflict(f"cannot {verb} pod {pod.key!r}: it is {where}; expected a pod in flight")
+            existing = self._entries.get(pod.key)
+            where = "not in the queue" if existing is None else existing.place
+            raise StateConflict(f"cannot {action} pod {pod.key!r}: it is {where}; expected a pod in flight")
         # Events that precede the oldest pod in flight are obsolete. They are dropped once they make up half of the
         # list, which keeps the amortized cost constant.
         first = next(iter(self._in_flight.values())).first_event if self._in_flight else None
@@ -443,10 +443,10 @@ class PodQueue:
             self._first_event = first
         return entry
 
-    def _place(self, entry: _Entry, strategy: Strategy, now_ns: int) -> None:
+    def _enqueue(self, entry: _Entry, strategy: Strategy, now_ns: int) -> None:
         if strategy == "skip":
-            self._to_pool(entry)
-        elif strategy == "after backoff" and waits(entry.expiry_ns, now_ns):
+            self._to_unschedulable(entry)
+        elif strategy == "after backoff" and is_backing_off(entry.expiry_ns, now_ns):
             self._to_backoff(entry)
         else:
             self._to_active(entry)
@@ -457,7 +457,7 @@ class PodQueue:
 
     def _push_active(self, entry: _Entry) -> None:
         entry.place = "active"
-        self._active.push(entry.turn, entry)
+        self._active.push(entry.sort_key, entry)
 
     def _to_backoff(self, entry: _Entry) -> None:
         if self._gate(entry):
@@ -467,12 +467,12 @@ class PodQueue:
 
     def _push_backoff(self, entry: _Entry) -> None:
         assert entry.expiry_ns is not None, f"{entry.pod.key} is in backoff without an expiry"
-        self._heaps[entry.place].push((entry.expiry_ns // WINDOW_NS << _TURN_BITS) + entry.turn, entry)
+        self._heaps[entry.place].push((entry.expiry_ns // WINDOW_NS << _SORT_KEY_BITS) + entry.sort_key, entry)
         self._due_ns = min(self._due_ns, entry.expiry_ns + WINDOW_NS)
 
-    def _to_pool(self, entry: _Entry) -> None:
+    def _to_unschedulable(self, entry: _Entry) -> None:
         entry.place = "unschedulable"
-        self._pool.push(entry.sequence, entry)
+        self._unschedulable.push(entry.sequence, entry)
         self._index(entry)
 
     def _gate(self, entry: _Entry) -> bool:
@@ -490,13 +490,13 @@ class PodQueue:
         for plugin in entry.rejected_by | entry.pending:
             self._rejected.setdefault(plugin, {})[entry.pod.key] = entry
 
-    def _take_out(self, entry: _Entry) -> None:
+    def _dequeue(self, entry: _Entry) -> None:
         """Remove an entry from its sub-queue."""
         if entry.place in ("unschedulable", "gated"):
             for plugin in entry.rejected_by | entry.pending:
-                waiting = self._rejected[plugin]
-                del waiting[entry.pod.key]
-                if not waiting:
+                entries = self._rejected[plugin]
+                del entries[entry.pod.key]
+                if not entries:
                     del self._rejected[plugin]
             self._gated.pop(entry.pod.key, None)
         if entry.place != "gated":
@@ -504,97 +504,97 @@ class PodQueue:
 
     # -- events --------------------------------------------------------------------------
 
-    def _concerned(self, event: Event, kinds: Kinds) -> list[_Entry]:
+    def _registered_for(self, event: Event, kinds: EventKinds) -> list[_Entry]:
         """Return the unschedulable and gated pods whose rejecting plugin is registered for this event."""
-        found: dict[str, _Entry] = {}
+        matches: dict[str, _Entry] = {}
         for plugin, entries in self._rejected.items():
             if registered(plugin, kinds, self._hints):
-                found.update(entries)
+                matches.update(entries)
         if isinstance(event, PodDeleted) and not event.pod.node:
             # A cleared nomination helps only the pods that had to respect it.
-            return [entry for entry in found.values() if entry.pod.priority <= event.pod.priority]
-        return list(found.values())
+            return [entry for entry in matches.values() if entry.pod.priority <= event.pod.priority]
+        return list(matches.values())
 
-    def _move(self, entries: Iterable[_Entry], event: Event, kinds: Kinds, now_ns: int) -> int:
+    def _move(self, entries: Iterable[_Entry], event: Event, kinds: EventKinds, now_ns: int) -> int:
         moved = 0
         for entry in entries:
             gate = self._gated.get(entry.pod.key)
             if gate is not None and not registered(gate, kinds, self._hints):
                 continue
-            strategy = self._meaning(entry, event, kinds)
+            strategy = self._strategy_for(entry, event, kinds)
             if strategy != "skip":
-                self._take_out(entry)
-                self._place(entry, strategy, now_ns)
+                self._dequeue(entry)
+                self._enqueue(entry, strategy, now_ns)
                 moved += entry.place != "gated"
         return moved
 
-    def _meaning(self, entry: _Entry, event: Event, kinds: Kinds) -> Strategy:
+    def _strategy_for(self, entry: _Entry, event: Event, kinds: EventKinds) -> Strategy:
         # Activation and the timeout respect the backoff, even for a plugin that returned Pending.
-        pending = () if isinstance(event, Forced) else entry.pending
+        pending = () if isinstance(event, ForcedRetry) else entry.pending
         if any(helps(plugin, event, kinds, entry.pod, self._hints) for plugin in pending):
             return "at once"
-        plugins = entry.rejected_by | entry.pending if isinstance(event, Forced) else entry.rejected_by
+        plugins = entry.rejected_by | entry.pending if isinstance(event, ForcedRetry) else entry.rejected_by
         if any(helps(plugin, event, kinds, entry.pod, self._hints) for plugin in plugins):
             return "after backoff"
         return "skip"
 
-    def _note_change(self, entry: _Entry, event: PodUpdated, now_ns: int) -> None:
+    def _on_pod_update(self, entry: _Entry, event: PodUpdated, now_ns: int) -> None:
         """Handle a pod's own update: record it if in flight, reorder its heap, or evaluate its hints."""
         if entry.place == "in flight":
             self._record(event)
         elif entry.place == "active":
-            self._take_out(entry)
+            self._dequeue(entry)
             self._push_active(entry)
         elif entry.place in ("backoff", "error"):
-            self._take_out(entry)
+            self._dequeue(entry)
             self._push_backoff(entry)
         else:
-            strategy = self._meaning(entry, event, kinds_of(event))
+            strategy = self._strategy_for(entry, event, event_kinds(event))
             if strategy != "skip":
-                self._take_out(entry)
-                self._place(entry, strategy, now_ns)
+                self._dequeue(entry)
+                self._enqueue(entry, strategy, now_ns)
 
     def _record(self, event: Event) -> None:
         if self._in_flight:
-            self._events.append((event, kinds_of(event)))
+            self._events.append((event, event_kinds(event)))
 
     # -- time -----------------------------------------------------------------------------
 
     def _flush_leftover(self, tick_ns: int) -> int:
-        late = moved = 0
-        while (entry := self._pool.head()) is not None and tick_ns - entry.since_ns > self._leftover_ns:
-            self._take_out(entry)
-            self._place(entry, "after backoff", tick_ns)
-            late += 1
+        timed_out = moved = 0
+        while (entry := self._unschedulable.head()) is not None and tick_ns - entry.since_ns > self._leftover_ns:
+            self._dequeue(entry)
+            self._enqueue(entry, "after backoff", tick_ns)
+            timed_out += 1
             moved += entry.place != "gated"
-        if late:
-            self._record(Forced())
+        if timed_out:
+            self._record(ForcedRetry())
         return moved
 
     def _next_try_ns(self, entry: _Entry) -> int:
         if entry.place == "unschedulable":
             # The first periodic flush after the timeout.
             past = entry.since_ns + self._leftover_ns - self._start_ns
-            return self._start_ns + (past // LEFTOVER_EVERY_NS + 1) * LEFTOVER_EVERY_NS
+            return self._start_ns + (past // UNSCHEDULABLE_FLUSH_NS + 1) * UNSCHEDULABLE_FLUSH_NS
         if entry.place == "active":
             return entry.since_ns
         # A backoff window is flushed when it ends.
         return -1 if entry.place in ("gated", "in flight") or entry.expiry_ns is None else entry.expiry_ns + WINDOW_NS
 
-    def _told(self, entry: _Entry) -> QueuedPodInfo:
+    def _status(self, entry: _Entry) -> QueuedPodInfo:
         return QueuedPodInfo(
             entry.pod, entry.place, entry.since_ns, entry.attempts, entry.unschedulable, entry.errors,
             tuple(sorted(entry.rejected_by | entry.pending)), tuple(sorted(entry.pending)), self._next_try_ns(entry),
         )  # fmt: skip
 
 
-def _names(plugins: Iterable[str], what: str) -> frozenset[str]:
+def _plugin_names(plugins: Iterable[str], argument: str) -> frozenset[str]:
     if isinstance(plugins, str):
-        raise InputError(f"{what} is the string {plugins!r}; expected a collection of plugin names")
+        raise InputError(f"{argument} is the string {plugins!r}; expected a collection of plugin names")
     return frozenset(plugins)
 
 
-def _check(event: Event) -> None:
+def _check_event(event: Event) -> None:
     """Reject events about pending pods, which must use add(), update() or delete()."""
     match event:
         case PodAdded(pod) if not pod.node:

@@ -22,7 +22,7 @@ from k8slab.experiments.conformance.controllers import (
     vertical,
 )
 from k8slab.experiments.conformance.controllers.compare import differences
-from k8slab.experiments.conformance.controllers.defaults import filled
+from k8slab.experiments.conformance.controllers.defaults import fill_defaults
 from k8slab.experiments.conformance.runner import Case, Outcome, records
 
 Json = dict[str, Any]
@@ -53,19 +53,19 @@ class ControllersSuite:
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
         """Yield the cases in these files, with the file name as category. Raises InputError."""
         for path in paths:
-            for where, given in records([path]):
-                if not isinstance(given.get("id"), str):
+            for where, record in records([path]):
+                if not isinstance(record.get("id"), str):
                     raise InputError(f'{where}: expected an object with an "id"')
-                if not isinstance(given.get("expect"), dict) or "kind" not in (given.get("input") or {}):
-                    raise InputError(f'{where}: case {given["id"]!r} has no "input" with a "kind", or no "expect"')
-                yield Case(path.name.partition(".")[0], given["id"], given, where)
+                if not isinstance(record.get("expect"), dict) or "kind" not in (record.get("input") or {}):
+                    raise InputError(f'{where}: case {record["id"]!r} has no "input" with a "kind", or no "expect"')
+                yield Case(path.name.partition(".")[0], record["id"], record, where)
 
     def judge(self, case: Case) -> Outcome:
         """Run a case through its rule and compare. A case of an unsupported kind fails."""
         kind = case.given["input"]["kind"]
         if kind not in KINDS:
             raise UnknownName("case kind", kind, KINDS)
-        actual = KINDS[kind](filled(case.given["input"]))
-        found = tuple(differences(case.given["expect"], actual, kind))
+        actual = KINDS[kind](fill_defaults(case.given["input"]))
+        mismatches = tuple(differences(case.given["expect"], actual, kind))
         key = (kind, "cases")
-        return Outcome(not found, actual, found, {key: 1}, {key: int(not found)})
+        return Outcome(not mismatches, actual, mismatches, {key: 1}, {key: int(not mismatches)})

@@ -28,9 +28,9 @@ from k8slab.domain.admission.usage import (
     PersistentVolumeClaim,
     QuotaObject,
     Service,
+    missing_resources,
     pod_usage,
     total_usage,
-    unstated,
 )
 from k8slab.experiments.conformance.controllers.times import ns
 from k8slab.units import parse_quantity
@@ -41,8 +41,8 @@ Json = dict[str, Any]
 # -- Parsing and formatting ----------------------------------------------------------
 
 
-def _amounts(given: Mapping[str, str] | None) -> dict[str, Amount]:
-    return {name: parse_quantity(text) for name, text in (given or {}).items()}
+def _amounts(record: Mapping[str, str] | None) -> dict[str, Amount]:
+    return {name: parse_quantity(text) for name, text in (record or {}).items()}
 
 
 def _texts(amounts: ResourceList) -> dict[str, str]:
@@ -54,78 +54,78 @@ def _text(name: str, amount: Fraction) -> str:
     if amount.denominator != 1:
         scale = next(power for power in (3, 6, 9) if (amount * 10**power).denominator == 1)
         return f"{amount * 10**scale}{'m' if scale == 3 else 'u' if scale == 6 else 'n'}"
-    whole = int(amount)
+    integer = int(amount)
     units = [*_BINARY, *_DECIMAL] if any(part in name for part in ("memory", "storage", "hugepages")) else _DECIMAL
     for suffix, size in units:
-        if whole and whole % size == 0:
-            return f"{whole // size}{suffix}"
-    return str(whole)
+        if integer and integer % size == 0:
+            return f"{integer // size}{suffix}"
+    return str(integer)
 
 
 _BINARY = [(f"{letter}i", 1024**power) for power, letter in zip(range(6, 0, -1), "EPTGMK", strict=True)]
 _DECIMAL = [(letter, 1000**power) for power, letter in zip(range(6, 0, -1), "EPTGMk", strict=True)]
 
 
-def _container(given: Json) -> ContainerResources:
-    status = given.get("status_requests")
+def _container(record: Json) -> ContainerResources:
+    status = record.get("status_requests")
     return ContainerResources(
-        given.get("name", ""),
-        _amounts(given.get("requests")),
-        _amounts(given.get("limits")),
-        bool(given.get("restart_always")),
+        record.get("name", ""),
+        _amounts(record.get("requests")),
+        _amounts(record.get("limits")),
+        bool(record.get("restart_always")),
         None if status is None else _amounts(status),
     )
 
 
-def _pod(given: Json) -> AdmittedPod:
-    own, deleted = given.get("pod_resources"), given.get("deletion_timestamp_s_ago")
+def _pod(record: Json) -> AdmittedPod:
+    pod_level, deleted = record.get("pod_resources"), record.get("deletion_timestamp_s_ago")
     return AdmittedPod(
-        tuple(_container(found) for found in given.get("containers") or ()),
-        tuple(_container(found) for found in given.get("init_containers") or ()),
-        _amounts(own.get("requests")) if own else None,
-        _amounts(own.get("limits")) if own else None,
-        _amounts(given.get("overhead")),
-        given.get("phase") or "",
-        given.get("active_deadline_s"),
-        given.get("priority_class") or "",
+        tuple(_container(container) for container in record.get("containers") or ()),
+        tuple(_container(container) for container in record.get("init_containers") or ()),
+        _amounts(pod_level.get("requests")) if pod_level else None,
+        _amounts(pod_level.get("limits")) if pod_level else None,
+        _amounts(record.get("overhead")),
+        record.get("phase") or "",
+        record.get("active_deadline_s"),
+        record.get("priority_class") or "",
         None if deleted is None else -ns(deleted),
-        given.get("deletion_grace_s"),
-        tuple(_term(term) for term in given.get("pod_affinity_terms") or ()),
+        record.get("deletion_grace_s"),
+        tuple(_term(term) for term in record.get("pod_affinity_terms") or ()),
     )
 
 
-def _term(given: Json) -> AffinityTerm:
-    return AffinityTerm(tuple(given.get("namespaces") or ()), given.get("namespace_selector"))
+def _term(record: Json) -> AffinityTerm:
+    return AffinityTerm(tuple(record.get("namespaces") or ()), record.get("namespace_selector"))
 
 
-def _selectors(given: list[Any] | None) -> tuple[ScopeSelector, ...]:
+def _selectors(record: list[Any] | None) -> tuple[ScopeSelector, ...]:
     """Scopes by name, or as selectors with operator and values."""
     return tuple(
-        ScopeSelector(one)
-        if isinstance(one, str)
-        else ScopeSelector(one["scope"], one.get("operator") or "Exists", tuple(one.get("values") or ()))
-        for one in given or ()
+        ScopeSelector(item)
+        if isinstance(item, str)
+        else ScopeSelector(item["scope"], item.get("operator") or "Exists", tuple(item.get("values") or ()))
+        for item in record or ()
     )
 
 
-def _scopes(given: Json) -> tuple[ScopeSelector, ...]:
-    return (*_selectors(given.get("scopes")), *_selectors(given.get("scope_selector")))
+def _scopes(record: Json) -> tuple[ScopeSelector, ...]:
+    return (*_selectors(record.get("scopes")), *_selectors(record.get("scope_selector")))
 
 
-def _object(given: Json) -> QuotaObject:
-    kind = given.get("type", "Pod")
+def _object(record: Json) -> QuotaObject:
+    kind = record.get("type", "Pod")
     if kind == "Service":
-        return Service(given["service_type"], given["ports"], given.get("node_ports"))
+        return Service(record["service_type"], record["ports"], record.get("node_ports"))
     if kind == "PersistentVolumeClaim":
-        return PersistentVolumeClaim(parse_quantity(given["storage"]), given.get("storage_class") or "")
-    return _pod(given)
+        return PersistentVolumeClaim(parse_quantity(record["storage"]), record.get("storage_class") or "")
+    return _pod(record)
 
 
 # -- Case kinds ----------------------------------------------------------------------
 
 
 def _constraints(case: Json) -> Json:
-    return {"missing": unstated(_pod(case["pod"]), case["required"])}
+    return {"missing": missing_resources(_pod(case["pod"]), case["required"])}
 
 
 def _usage(case: Json) -> Json:
@@ -134,7 +134,7 @@ def _usage(case: Json) -> Json:
 
 
 def _usage_stats(case: Json) -> Json:
-    return {"usage": _texts(total_usage([_pod(given) for given in case["pods"]], _scopes(case), 0))}
+    return {"usage": _texts(total_usage([_pod(record) for record in case["pods"]], _scopes(case), 0))}
 
 
 def _matching_scopes(case: Json) -> Json:
@@ -143,9 +143,9 @@ def _matching_scopes(case: Json) -> Json:
 
 
 def _handles(case: Json) -> Json:
-    appears = (case.get("old_active_deadline_s") is None) != (case.get("new_active_deadline_s") is None)
+    toggled = (case.get("old_active_deadline_s") is None) != (case.get("new_active_deadline_s") is None)
     enabled = case.get("in_place_resize_enabled", True)
-    return {"handled": handles(case["operation"], case["subresource"], appears, resize=enabled)}
+    return {"handled": handles(case["operation"], case["subresource"], toggled, resize=enabled)}
 
 
 _LISTS: dict[str, Callable[..., Any]] = {
@@ -160,12 +160,12 @@ _LISTS: dict[str, Callable[..., Any]] = {
     "is_negative": resource_lists.negative,
     "negatives": resource_lists.negative,
 }
-_OF_ONE = ("is_zero", "remove_zeros", "is_negative", "negatives")
+_UNARY = ("is_zero", "remove_zeros", "is_negative", "negatives")
 
 
 def _lists(case: Json) -> Json:
     operation = _LISTS[case["op"]]
-    sides = ("a",) if case["op"] in _OF_ONE else ("a", "b")
+    sides = ("a",) if case["op"] in _UNARY else ("a", "b")
     result = operation(*(_amounts(case.get(side)) for side in sides))
     return {"result": _texts(result) if isinstance(result, dict) else result}
 
@@ -181,30 +181,30 @@ def _admission(case: Json) -> Json:
         bool(case.get("old_object_exists")),
     )
     quotas = tuple(
-        ResourceQuota(given["name"], _amounts(given["hard"]), _amounts(given["used"]), _scopes(given))
-        for given in case["quotas"]
+        ResourceQuota(record["name"], _amounts(record["hard"]), _amounts(record["used"]), _scopes(record))
+        for record in case["quotas"]
     )
-    answer = admit(request, quotas, [_limited(given) for given in case["limited_resources"]])
+    result = admit(request, quotas, [_limited(record) for record in case["limited_resources"]])
     return {
-        "admitted": answer.admitted,
-        "used_after": {quota.name: _texts(quota.used) for quota in answer.quotas},
+        "admitted": result.admitted,
+        "used_after": {quota.name: _texts(quota.used) for quota in result.quotas},
     }
 
 
-def _limited(given: Json) -> LimitedResource:
+def _limited(record: Json) -> LimitedResource:
     return LimitedResource(
-        given["resource"], tuple(given.get("match_contains") or ()), _selectors(given.get("match_scopes"))
+        record["resource"], tuple(record.get("match_contains") or ()), _selectors(record.get("match_scopes"))
     )
 
 
-def _item(given: Json) -> LimitRangeItem:
+def _item(record: Json) -> LimitRangeItem:
     return LimitRangeItem(
-        given["type"],
-        _amounts(given.get("min")),
-        _amounts(given.get("max")),
-        _amounts(given.get("max_limit_request_ratio")),
-        _amounts(given.get("default")),
-        _amounts(given.get("default_request")),
+        record["type"],
+        _amounts(record.get("min")),
+        _amounts(record.get("max")),
+        _amounts(record.get("max_limit_request_ratio")),
+        _amounts(record.get("default")),
+        _amounts(record.get("default_request")),
     )
 
 

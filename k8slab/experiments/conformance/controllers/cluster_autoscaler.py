@@ -28,20 +28,20 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import (
     similar_groups_limit,
 )
 from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
-    Candidate,
     EligibilityConfig,
     GroupState,
-    Unneeded,
-    Unremovable,
+    ScaleDownCandidate,
+    UnneededNode,
+    UnremovableReason,
     eligibility,
     removable,
     removable_at,
 )
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape, TopologySpread
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
+    IgnoredPods,
     InitContainer,
     NodePod,
-    Skipped,
     node_utilization,
 )
 from k8slab.errors import InputError
@@ -54,39 +54,39 @@ _ZONE = "topology.kubernetes.io/zone"
 # -- Estimator ---------------------------------------------------------------------
 
 
-def _node(given: Json) -> NodeShape:
-    labels = {_ZONE: given["zone"]} if given.get("zone") else {}
-    most = given.get("max_pods")
+def _node(record: Json) -> NodeShape:
+    labels = {_ZONE: record["zone"]} if record.get("zone") else {}
+    max_pods = record.get("max_pods")
     return NodeShape(
-        given.get("cpu_milli") or 0, given.get("memory_bytes") or 0, 110 if most is None else most, labels
+        record.get("cpu_milli") or 0, record.get("memory_bytes") or 0, 110 if max_pods is None else max_pods, labels
     )
 
 
-def _pod(given: Json) -> PodShape:
-    port, spread = given.get("host_port"), given.get("spread")
+def _pod(record: Json) -> PodShape:
+    port, spread = record.get("host_port"), record.get("spread")
     return PodShape(
-        given.get("cpu_milli") or 0,
-        given.get("memory_bytes") or 0,
+        record.get("cpu_milli") or 0,
+        record.get("memory_bytes") or 0,
         (port,) if port else (),
         (_spread(spread),) if spread else (),
     )
 
 
-def _spread(given: Json) -> TopologySpread:
+def _spread(record: Json) -> TopologySpread:
     return TopologySpread(
-        given["topology_key"], given["max_skew"], given.get("min_domains") or 1, given["when_unsatisfiable"]
+        record["topology_key"], record["max_skew"], record.get("min_domains") or 1, record["when_unsatisfiable"]
     )
 
 
 def _groups(case: Json) -> list[PodGroup]:
-    return [PodGroup(_pod(given["pod"]), given["count"]) for given in case["groups"]]
+    return [PodGroup(_pod(record["pod"]), record["count"]) for record in case["groups"]]
 
 
 def _binpacking(case: Json) -> Json:
-    existing = {given["name"]: _node(given) for given in case["existing_nodes"]}
+    existing = {record["name"]: _node(record) for record in case["existing_nodes"]}
     limiter = EstimationLimiter([Threshold(case["max_nodes"], 0)])
-    found = estimate(_groups(case), _node(case["template"]), existing, limiter)
-    return {"nodes": found.nodes, "pods": found.pods, "scheduled_groups": [number for number, _ in found.scheduled]}
+    result = estimate(_groups(case), _node(case["template"]), existing, limiter)
+    return {"nodes": result.nodes, "pods": result.pods, "scheduled_groups": [number for number, _ in result.scheduled]}
 
 
 def _fastpath_group(case: Json) -> Json:
@@ -94,13 +94,13 @@ def _fastpath_group(case: Json) -> Json:
 
 
 def _pod_order(case: Json) -> Json:
-    order = decreasing_order([_pod(given) for given in case["pods"]], _node(case["node"]))
+    order = decreasing_order([_pod(record) for record in case["pods"]], _node(case["node"]))
     return {"order": [case["pods"][number]["name"] for number in order]}
 
 
 def _limiter(case: Json) -> Json:
     thresholds = [
-        Threshold(given.get("max_nodes") or 0, ns(given.get("max_duration_s") or 0)) for given in case["thresholds"]
+        Threshold(record.get("max_nodes") or 0, ns(record.get("max_duration_s") or 0)) for record in case["thresholds"]
     ]
     limiter, now_ns = EstimationLimiter(thresholds), ns(case["elapsed_at_start_s"])
     for number, operation in enumerate(case["operations"]):
@@ -120,37 +120,37 @@ def _cluster_capacity(case: Json) -> Json:
 
 
 def _similar_groups(case: Json) -> Json:
-    def size(given: Json) -> GroupSize:
-        return GroupSize(given["current"], given["max"])
+    def size(record: Json) -> GroupSize:
+        return GroupSize(record["current"], record["max"])
 
-    return {"limit": similar_groups_limit(size(case["group"]), [size(given) for given in case["similar_groups"]])}
+    return {"limit": similar_groups_limit(size(case["group"]), [size(record) for record in case["similar_groups"]])}
 
 
 # -- Expanders ---------------------------------------------------------------------
 
 
-def _option(given: Json) -> ExpansionOption:
-    pods = given.get("pods") or []
+def _option(record: Json) -> ExpansionOption:
+    pods = record.get("pods") or []
     # A case gives only what its expander needs: the number of pods, their names or their requests.
     listed = pods if isinstance(pods, list) else [{}] * pods
     shapes = tuple(_pod(pod) for pod in listed if isinstance(pod, dict))
     names = tuple(pod if isinstance(pod, str) else f"pod-{number}" for number, pod in enumerate(listed))
-    node = given.get("node")
-    if "node_cpu_milli" in given:
-        node = {"cpu_milli": given["node_cpu_milli"], "memory_bytes": 0}
+    node = record.get("node")
+    if "node_cpu_milli" in record:
+        node = {"cpu_milli": record["node_cpu_milli"], "memory_bytes": 0}
     return ExpansionOption(
-        given["group"],
-        given.get("node_count", 1),
+        record["group"],
+        record.get("node_count", 1),
         names,
         shapes,
         _node(node) if node else None,
-        given.get("exists", True),
-        given.get("gpu", False),
+        record.get("exists", True),
+        record.get("gpu", False),
     )
 
 
 def _expander(case: Json) -> Json:
-    options, name = [_option(given) for given in case["options"]], case["expander"]
+    options, name = [_option(record) for record in case["options"]], case["expander"]
     if name == "priority":
         best = _by_priority(options, case.get("priorities") or {})
     elif name == "price":
@@ -160,9 +160,9 @@ def _expander(case: Json) -> Json:
     return {"best": [option.group for option in best]}
 
 
-def _by_priority(options: list[ExpansionOption], given: Json) -> list[ExpansionOption]:
+def _by_priority(options: list[ExpansionOption], record: Json) -> list[ExpansionOption]:
     try:
-        return expanders.priority(options, {int(rank): patterns for rank, patterns in given.items()})
+        return expanders.priority(options, {int(rank): patterns for rank, patterns in record.items()})
     except (InputError, ValueError):
         return options  # an invalid ConfigMap prefers no option
 
@@ -196,66 +196,66 @@ def _expander_chain(case: Json) -> Json:
 # -- Scale-down --------------------------------------------------------------------
 
 
-def _requests(given: Json) -> dict[str, int]:
-    amounts = {"cpu": given.get("cpu_milli"), "memory": given.get("memory_bytes"), "gpu": given.get("gpu")}
+def _requests(record: Json) -> dict[str, int]:
+    amounts = {"cpu": record.get("cpu_milli"), "memory": record.get("memory_bytes"), "gpu": record.get("gpu")}
     return {name: amount for name, amount in amounts.items() if amount is not None}
 
 
-def _node_pod(given: Json) -> NodePod:
-    deleted = given.get("deleted_s_ago")
+def _node_pod(record: Json) -> NodePod:
+    deleted = record.get("deleted_s_ago")
     return NodePod(
-        _requests(given),
-        tuple(InitContainer(_requests(init), init.get("restart_always", False)) for init in given.get("init") or ()),
-        given.get("daemonset", False) or given.get("daemonset_annotation", False),
-        given.get("mirror", False),
+        _requests(record),
+        tuple(InitContainer(_requests(init), init.get("restart_always", False)) for init in record.get("init") or ()),
+        record.get("daemonset", False) or record.get("daemonset_annotation", False),
+        record.get("mirror", False),
         None if deleted is None else -ns(deleted),
-        given.get("grace_s", 30),
+        record.get("grace_s", 30),
     )
 
 
 def _utilization(case: Json) -> Json:
-    skipped = Skipped(case["skip_daemonsets"], case["skip_mirror"])
-    pods = [_node_pod(given) for given in case["pods"]]
+    skipped = IgnoredPods(case["skip_daemonsets"], case["skip_mirror"])
+    pods = [_node_pod(record) for record in case["pods"]]
     try:
-        found = node_utilization(
+        result = node_utilization(
             _requests(case["node"]), pods, skipped, 0, has_gpu=case["node"].get("gpu_label", False)
         )
     except InputError:
         return {"error": "missing_allocatable"}
-    return {"utilization": found.utilization, **found.by_resource}
+    return {"utilization": result.utilization, **result.by_resource}
 
 
 def _eligibility(case: Json) -> Json:
     config = EligibilityConfig(
         case["utilization_threshold"],
         case["scale_down_unready_enabled"],
-        Skipped(daemon_sets=case["ignore_daemonsets"]),
+        IgnoredPods(daemon_sets=case["ignore_daemonsets"]),
     )
-    loaded = next((given["name"] for given in case["nodes"] if given["name"].startswith("regular")), "")
-    found = {}
-    for given in case["nodes"]:
-        pods = case["pods_on_first_regular_node"] if given["name"] == loaded else []
-        found[given["name"]] = eligibility(_candidate(given, pods), config, 0)
-    stays = {name: reason.value for name, reason in found.items() if reason is not Unremovable.NO_REASON}
-    return {"unneeded": [name for name in found if name not in stays], "unremovable": stays}
+    loaded = next((record["name"] for record in case["nodes"] if record["name"].startswith("regular")), "")
+    result = {}
+    for record in case["nodes"]:
+        pods = case["pods_on_first_regular_node"] if record["name"] == loaded else []
+        result[record["name"]] = eligibility(_candidate(record, pods), config, 0)
+    unremovable = {name: reason.value for name, reason in result.items() if reason is not UnremovableReason.NO_REASON}
+    return {"unneeded": [name for name in result if name not in unremovable], "unremovable": unremovable}
 
 
-def _candidate(given: Json, pods: list[Json]) -> Candidate:
-    tainted = given.get("to_be_deleted_taint_s_ago")
-    return Candidate(
-        given["name"],
-        _requests(given),
+def _candidate(record: Json, pods: list[Json]) -> ScaleDownCandidate:
+    tainted = record.get("to_be_deleted_taint_s_ago")
+    return ScaleDownCandidate(
+        record["name"],
+        _requests(record),
         [_node_pod(pod) for pod in pods],
-        given.get("ready", True),
+        record.get("ready", True),
         None if tainted is None else -ns(tainted),
-        given.get("scale_down_disabled", False),
+        record.get("scale_down_disabled", False),
     )
 
 
 def _removable_count(case: Json) -> Json:
     group = GroupState(case["target_size"], case["min_size"], case["ongoing_deletions"])
     # Every node has been unneeded for long enough.
-    node = Unneeded(-ns(10**6))
+    node = UnneededNode(-ns(10**6))
     empty, drain = removable_at([node] * case["empty"], [node] * case["drain"], group, 0)
     return {"empty_removable": len(empty), "drain_removable": len(drain)}
 
@@ -268,19 +268,19 @@ def _unremovable_reason(case: Json) -> Json:
         unneeded_ns=None if broken else ns(case["unneeded_time_s"]),
         unready_ns=None if broken else ns(case["unready_time_s"]),
     )
-    node = Unneeded(-ns(case["since_s_ago"]), case["ready"], case["scale_down_disabled"])
-    left = None if quota is None else case["target_size"] - quota
-    return {"reason": removable(node, group if case["in_node_group"] else None, 0, 0, left).value}
+    node = UnneededNode(-ns(case["since_s_ago"]), case["ready"], case["scale_down_disabled"])
+    headroom = None if quota is None else case["target_size"] - quota
+    return {"reason": removable(node, group if case["in_node_group"] else None, 0, 0, headroom).value}
 
 
 def _deletion_budget(case: Json) -> Json:
     targets = case["atomic_target_sizes"]
-    every = [*case["empty"], *case["drain"], *case["other_nodes"]]
+    all_ranges = [*case["empty"], *case["drain"], *case["other_nodes"]]
     atomic = {
-        name: AtomicGroup(size, sum(end - first for group, first, end in every if group == name))
+        name: AtomicGroup(size, sum(end - first for group, first, end in all_ranges if group == name))
         for name, size in targets.items()
     }
-    found = crop_to_budget(
+    result = crop_to_budget(
         DeletionBudget(case["max_scale_down_parallelism"], case["max_drain_parallelism"]),
         _by_group(case["empty"]),
         _by_group(case["drain"]),
@@ -288,7 +288,7 @@ def _deletion_budget(case: Json) -> Json:
         case["empty_deletions_in_progress"],
         case["drain_deletions_in_progress"],
     )
-    return {"empty": _ranges(found.empty), "drain": _ranges(found.drain)}
+    return {"empty": _ranges(result.empty), "drain": _ranges(result.drain)}
 
 
 def _by_group(ranges: Iterable[tuple[str, int, int]]) -> list[GroupNodes]:
@@ -301,14 +301,14 @@ def _by_group(ranges: Iterable[tuple[str, int, int]]) -> list[GroupNodes]:
 
 
 def _ranges(groups: Iterable[GroupNodes]) -> list[list[Any]]:
-    found: list[list[Any]] = []
+    result: list[list[Any]] = []
     for group in groups:
         for number in map(int, group.nodes):
-            if found and found[-1][0] == group.group and found[-1][2] == number:
-                found[-1][2] = number + 1
+            if result and result[-1][0] == group.group and result[-1][2] == number:
+                result[-1][2] = number + 1
             else:
-                found.append([group.group, number, number + 1])
-    return found
+                result.append([group.group, number, number + 1])
+    return result
 
 
 KINDS = {

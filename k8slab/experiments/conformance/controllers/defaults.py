@@ -9,7 +9,7 @@ Json = dict[str, Any]
 
 _NO_EVENTS: Final = {"up_events": (), "down_events": ()}
 _NO_METRICS: Final = {"pods": (), "resource_metrics": (), "custom_pod_metrics": (), "external_values_milli": ()}
-_ABSENT: Final[Mapping[str, Json]] = {
+_DEFAULTS: Final[Mapping[str, Json]] = {
     "resource_utilization": {"container": None, "pods": (), "metrics": ()},
     "pods_metric": {"pods": (), "metrics": ()},
     "object_value": {"pods": ()},
@@ -69,7 +69,7 @@ _ABSENT: Final[Mapping[str, Json]] = {
 }  # fmt: skip
 
 
-def filled(case: Json) -> Json:
+def fill_defaults(case: Json) -> Json:
     """Return the case with defaults for the keys that are missing or null."""
-    absent = _ABSENT.get(case["kind"], {})
-    return {**case, **{key: value for key, value in absent.items() if case.get(key) is None}}
+    defaults = _DEFAULTS.get(case["kind"], {})
+    return {**case, **{key: value for key, value in defaults.items() if case.get(key) is None}}

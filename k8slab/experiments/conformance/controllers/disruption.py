@@ -45,18 +45,18 @@ def _synced(case: Json) -> BudgetStatus:
 
 
 def _eviction(case: Json) -> Json:
-    given, budget = case["pod"], case["budget"]
-    pod = EvictedPod("pod", given.get("phase") or "", given.get("ready") == "True", given.get("deleting", False))
+    record, budget = case["pod"], case["budget"]
+    pod = EvictedPod("pod", record.get("phase") or "", record.get("ready") == "True", record.get("deleting", False))
     spec = BudgetSpec(unhealthy_pod_eviction_policy=case["policy"])
     # A case omits the condition. The disruption controller sets it together with the counts.
     allowed = budget["disruptions_allowed"]
     reason = "SufficientPods" if allowed > 0 else "InsufficientPods"
     status = BudgetStatus(allowed, budget["current_healthy"], budget["desired_healthy"], reason=reason)
     matching = [(spec, status)] if budget["selector"] != "not matching" else []
-    answer = admit_eviction(pod, matching, 0, dry_run=case.get("dry_run", False))
-    after = answer.status if answer.status is not None else status
+    result = admit_eviction(pod, matching, 0, dry_run=case.get("dry_run", False))
+    after = result.status if result.status is not None else status
     return {
-        "outcome": answer.outcome.value,
+        "outcome": result.outcome.value,
         "disruptions_allowed_after": after.disruptions_allowed,
         "condition_reason_after": after.reason,
     }

@@ -16,8 +16,8 @@ from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     value_proposal,
 )
 from k8slab.domain.pod_autoscaling.horizontal.rates import (
-    Events,
     ScaleEvent,
+    ScaleEvents,
     change_within,
     clamp,
     limit_rate,
@@ -26,8 +26,8 @@ from k8slab.domain.pod_autoscaling.horizontal.rates import (
     store_event,
 )
 from k8slab.domain.pod_autoscaling.horizontal.recommendations import (
-    Log,
     Recommendation,
+    RecommendationLog,
     stabilize,
     stabilize_with_behavior,
 )
@@ -37,7 +37,7 @@ from k8slab.domain.pod_autoscaling.horizontal.reconcile import (
     Reading,
     ScaleTarget,
     decide,
-    settle,
+    record_write,
 )
 from k8slab.domain.pod_autoscaling.horizontal.values import (
     Behavior,
@@ -58,34 +58,34 @@ from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 # A condition without a last transition has the zero time.
-_EVER_AGO = ns(-10_000_000_000)
+_ZERO_TIME_NS = ns(-10_000_000_000)
 
 
 # -- Parsing ---------------------------------------------------------------------
 
 
 def _pods(case: Json) -> list[ScaledPod]:
-    return [_pod(given) for given in case["pods"]]
+    return [_pod(record) for record in case["pods"]]
 
 
-def _pod(given: Json) -> ScaledPod:
+def _pod(record: Json) -> ScaledPod:
     return ScaledPod(
-        given["name"],
-        given.get("phase", "Running"),
-        given.get("ready"),
-        _EVER_AGO if given.get("ready_since") is None else ns(given["ready_since"]),
-        ns(given.get("start")),
-        given.get("deleted", False),
-        _containers(given, "containers"),
-        _containers(given, "init_containers"),
-        given.get("pod_requests"),
+        record["name"],
+        record.get("phase", "Running"),
+        record.get("ready"),
+        _ZERO_TIME_NS if record.get("ready_since") is None else ns(record["ready_since"]),
+        ns(record.get("start")),
+        record.get("deleted", False),
+        _containers(record, "containers"),
+        _containers(record, "init_containers"),
+        record.get("pod_requests"),
     )
 
 
-def _containers(given: Json, key: str) -> tuple[ScaledContainer, ...]:
+def _containers(record: Json, key: str) -> tuple[ScaledContainer, ...]:
     return tuple(
-        ScaledContainer(found["name"], found.get("requests") or {}, bool(found.get("restart_always")))
-        for found in given.get(key) or ()
+        ScaledContainer(container["name"], container.get("requests") or {}, bool(container.get("restart_always")))
+        for container in record.get(key) or ()
     )
 
 
@@ -93,9 +93,9 @@ def _resource_samples(rows: list[Json], resource: str, container: str | None) ->
     """Return each pod's sample for one container or all. Skip pods with incomplete metrics."""
     samples = {}
     for row in rows:
-        wanted = row["containers"] if container is None else {container: row["containers"].get(container, {})}
-        if wanted and all(resource in amounts for amounts in wanted.values()):
-            used = sum(amounts[resource] for amounts in wanted.values())
+        containers = row["containers"] if container is None else {container: row["containers"].get(container, {})}
+        if containers and all(resource in amounts for amounts in containers.values()):
+            used = sum(amounts[resource] for amounts in containers.values())
             samples[row["pod"]] = MetricSample(used, ns(row["ts"]), ns(row["window"]))
     return samples
 
@@ -105,8 +105,8 @@ def _custom_samples(rows: list[Json]) -> dict[str, MetricSample]:
 
 
 def _tolerance(case: Json) -> Tolerance:
-    given = case.get("tolerance")
-    return Tolerance(given["down"], given["up"]) if given else Tolerance()
+    record = case.get("tolerance")
+    return Tolerance(record["down"], record["up"]) if record else Tolerance()
 
 
 def _readiness(case: Json) -> Readiness:
@@ -123,29 +123,29 @@ def _config(case: Json) -> HpaConfig:
     )
 
 
-def _rules(given: Json | None) -> ScalingRules | None:
-    if given is None:
+def _rules(record: Json | None) -> ScalingRules | None:
+    if record is None:
         return None
-    policies = given.get("policies")
+    policies = record.get("policies")
     return ScalingRules(
-        given.get("stabilization_s"),
-        given.get("select_policy"),
+        record.get("stabilization_s"),
+        record.get("select_policy"),
         None
         if policies is None
         else tuple(ScalingPolicy(policy["type"], policy["value"], policy["period_s"]) for policy in policies),
-        given.get("tolerance"),
+        record.get("tolerance"),
     )
 
 
-def _behavior(given: Json, downscale_stabilization_s: int = 300) -> Behavior:
-    return with_defaults(_rules(given.get("scale_up")), _rules(given.get("scale_down")), downscale_stabilization_s)
+def _behavior(record: Json, downscale_stabilization_s: int = 300) -> Behavior:
+    return with_defaults(_rules(record.get("scale_up")), _rules(record.get("scale_down")), downscale_stabilization_s)
 
 
-def _events(rows: list[Json] | None) -> Events:
+def _events(rows: list[Json] | None) -> ScaleEvents:
     return tuple(ScaleEvent(row["change"], ns(row["t"]), row.get("outdated", False)) for row in rows or ())
 
 
-def _log(rows: list[Json]) -> Log:
+def _log(rows: list[Json]) -> RecommendationLog:
     return tuple(Recommendation(row["replicas"], ns(row["t"])) for row in rows)
 
 
@@ -167,23 +167,23 @@ def _resource_utilization(case: Json) -> Json:
 
 def _pods_metric(case: Json) -> Json:
     samples = _custom_samples(case["metrics"])
-    return _told(
+    return _to_json(
         average_proposal(_pods(case), samples, case["current_replicas"], case["target_average_milli"], _config(case), 0)
     )
 
 
 def _value(case: Json) -> Json:
     target = case["target_value_milli"]
-    return _told(value_proposal(_pods(case), case["values_milli"], case["current_replicas"], target, _tolerance(case)))
+    return _to_json(value_proposal(_pods(case), case["values_milli"], case["current_replicas"], target, _tolerance(case)))
 
 
 def _per_pod(case: Json) -> Json:
-    return _told(
+    return _to_json(
         per_pod_proposal(case["values_milli"], case["current_replicas"], case["target_average_milli"], _tolerance(case))
     )
 
 
-def _told(proposal: Proposal) -> Json:
+def _to_json(proposal: Proposal) -> Json:
     return {"replicas": proposal.replicas, "usage_milli": proposal.usage}
 
 
@@ -199,8 +199,8 @@ def _usage_ratio(case: Json) -> Json:
 
 def _group_pods(case: Json) -> Json:
     samples = {
-        pod: MetricSample(given.get("value", 0), ns(given["ts"]), ns(given["window"]))
-        for pod, given in case["metrics"].items()
+        pod: MetricSample(record.get("value", 0), ns(record["ts"]), ns(record["window"]))
+        for pod, record in case["metrics"].items()
     }
     groups = group_pods(_pods(case), samples, case["resource"], _readiness(case), 0)
     return {
@@ -263,9 +263,9 @@ def _store_event(case: Json) -> Json:
 
 
 def _reconcile(case: Json) -> Json:
-    least = 1 if case["min"] is None else case["min"]
-    given = tuple(_metric_spec(given) for given in case["metrics"])
-    hpa = HorizontalPodAutoscaler(case["max"], least, given, _hpa_behavior(case))
+    min_replicas = 1 if case["min"] is None else case["min"]
+    spec = tuple(_metric_spec(spec) for spec in case["metrics"])
+    hpa = HorizontalPodAutoscaler(case["max"], min_replicas, spec, _hpa_behavior(case))
     metrics = hpa.metrics
     recommendations = case["recommendations"]
     memory = HpaMemory(None if recommendations is None else _log(recommendations))
@@ -273,12 +273,12 @@ def _reconcile(case: Json) -> Json:
     target = ScaleTarget(case["spec_replicas"], case["status_replicas"], _pods(case), _selector_fault(faults))
     readings = [_reading(metric, case) for metric in metrics]
     decision = decide(hpa, None if "scale_get_error" in faults else target, readings, memory, _config(case), 0)
-    settled = settle(hpa, decision, target.spec_replicas, 0, written="scale_update_error" not in faults)
+    settled = record_write(hpa, decision, target.spec_replicas, 0, written="scale_update_error" not in faults)
     return {
         # If the scale cannot be read, the replica count is unchanged.
         "desired_replicas": target.spec_replicas if "scale_get_error" in faults else settled.desired_replicas,
         "rescaled": settled.rescale,
-        "conditions": {kind: [found.status, found.reason] for kind, found in settled.conditions.items()},
+        "conditions": {kind: [condition.status, condition.reason] for kind, condition in settled.conditions.items()},
         "cpu_utilization_percent": _cpu_utilization(metrics, settled),
     }
 
@@ -287,13 +287,13 @@ def _hpa_behavior(case: Json) -> Behavior | None:
     return None if case["behavior"] is None else _behavior(case["behavior"], case["downscale_stabilization_s"])
 
 
-def _metric_spec(given: Json) -> MetricSpec:
-    kind, resource, container = given["type"], given.get("resource", ""), given.get("container")
-    target = given.get("target") if given.get("target") is not None else given.get("target_milli")
+def _metric_spec(record: Json) -> MetricSpec:
+    kind, resource, container = record["type"], record.get("resource", ""), record.get("container")
+    target = record.get("target") if record.get("target") is not None else record.get("target_milli")
     if target is None:
         # A missing target fails in the same way as an unsupported target type.
         return MetricSpec(kind, "Utilization" if kind in ("Object", "External") else "Value", 1, resource, container)
-    return MetricSpec(kind, given.get("target_type") or "Utilization", target, resource, container)
+    return MetricSpec(kind, record.get("target_type") or "Utilization", target, resource, container)
 
 
 def _selector_fault(faults: list[str]) -> str:

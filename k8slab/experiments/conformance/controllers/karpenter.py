@@ -6,8 +6,8 @@ import math
 from datetime import datetime, timedelta
 from typing import Any
 
-from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS, ActiveBudget, NodeBudget, allowed_for
-from k8slab.domain.node_autoscaling.karpenter.disruption_cost import Move, approves, balanced_score
+from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS, ActiveBudget, NodeBudget, allowed_disruptions
+from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
 from k8slab.errors import InputError
 
 Json = dict[str, Any]
@@ -18,17 +18,17 @@ def _budget_value(case: Json) -> Json:
     try:
         return {"allowed": budget.allowed(case["num_nodes"])}
     except InputError:
-        return {"error": "invalid_nodes", "allowed": allowed_for("Empty", [budget], case["num_nodes"])}
+        return {"error": "invalid_nodes", "allowed": allowed_disruptions("Empty", [budget], case["num_nodes"])}
 
 
 def _budget(case: Json) -> Json:
-    budgets = [_one_budget(given) for given in case["budgets"]]
-    return {"allowed": {reason: allowed_for(reason, budgets, case["num_nodes"]) for reason in REASONS}}
+    budgets = [_one_budget(record) for record in case["budgets"]]
+    return {"allowed": {reason: allowed_disruptions(reason, budgets, case["num_nodes"]) for reason in REASONS}}
 
 
-def _one_budget(given: Json) -> ActiveBudget:
-    reasons = given.get("reasons")
-    return ActiveBudget(NodeBudget(given["nodes"], reasons and tuple(reasons)), given.get("active", True))
+def _one_budget(record: Json) -> ActiveBudget:
+    reasons = record.get("reasons")
+    return ActiveBudget(NodeBudget(record["nodes"], reasons and tuple(reasons)), record.get("active", True))
 
 
 def _budget_active(case: Json) -> Json:
@@ -43,10 +43,10 @@ def _budget_active(case: Json) -> Json:
 
 
 def _score(case: Json) -> Json:
-    move = Move(case["savings"], case["disruption_cost"], case["pool_total_cost"], case["pool_total_disruption_cost"])
+    move = ConsolidationMove(case["savings"], case["disruption_cost"], case["pool_total_cost"], case["pool_total_disruption_cost"])
     score = balanced_score(move)
-    told = {} if math.isinf(score) else {"score": score}
-    return {"approved": approves(move, case["k"]), **told}
+    score_field = {} if math.isinf(score) else {"score": score}
+    return {"approved": approves(move, case["k"]), **score_field}
 
 
 KINDS = {

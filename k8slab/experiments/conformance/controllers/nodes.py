@@ -8,7 +8,7 @@ from typing import Any
 
 from k8slab.domain.columns import Taint, Toleration
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
-from k8slab.domain.health.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeSight
+from k8slab.domain.health.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeObservation
 from k8slab.domain.health.node_lifecycle.node_taints import (
     NOT_READY,
     UNREACHABLE,
@@ -27,7 +27,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
     EvictionRates,
     ZoneDisruption,
     ZoneState,
-    disrupt,
+    evaluate_zones,
     zone_state,
 )
 from k8slab.errors import UnknownName
@@ -42,8 +42,8 @@ def _zone_disruption(case: Json) -> Json:
     # The recorded controller evicts from a partially disrupted zone of any size.
     rates = EvictionRates(secondary=0.1, large_cluster_size=0)
     threshold = case["unhealthy_zone_threshold"]
-    before = disrupt(_counts(case["nodes_before"]), {}, rates, threshold)
-    after = disrupt(_counts(case["nodes_after"]), before.states, rates, threshold)
+    before = evaluate_zones(_counts(case["nodes_before"]), {}, rates, threshold)
+    after = evaluate_zones(_counts(case["nodes_after"]), before.states, rates, threshold)
     return {
         "zone_states_before": {zone: state.value for zone, state in before.states.items()},
         "zone_states_after": {zone: state.value for zone, state in after.states.items()},
@@ -63,9 +63,9 @@ def _evicts(case: Json, rates: dict[str, float], after: ZoneDisruption) -> bool:
     if after.step is DisruptionStep.ENTERED:
         return False
     down = {node["name"] for node in case["nodes_before"] if node["ready"] != "True"}
-    silent = [node for node in case["nodes_after"] if node["name"] in down and node["ready"] != "True"]
+    still_down = [node for node in case["nodes_after"] if node["name"] in down and node["ready"] != "True"]
     # A zone whose nodes are all excluded has no state, and keeps its initial rate.
-    return any(rates.get(node["zone"], EvictionRates().normal) > 0 for node in silent)
+    return any(rates.get(node["zone"], EvictionRates().normal) > 0 for node in still_down)
 
 
 def _zone_state(case: Json) -> Json:
@@ -75,15 +75,15 @@ def _zone_state(case: Json) -> Json:
 def _zone_rate(case: Json) -> Json:
     rates = EvictionRates(case["eviction_rate"], case["secondary_rate"], case["large_cluster_size"])
     state = ZoneState(case["state"])
-    return {"rate_per_s": rates.of_zone(state, case["zone_size"], all_zones_full=case["all_zones_full"])}
+    return {"rate_per_s": rates.for_zone(state, case["zone_size"], all_zones_full=case["all_zones_full"])}
 
 
 def _node_status(case: Json) -> Json:
     monitor = NodeMonitor(ns(case["grace_s"]), ns(case["startup_grace_s"]))
-    health, change = _pass(monitor, case, case["heartbeat"], case["lease_renewed"], None, 0)
+    health, change = _observe(monitor, case, case["heartbeat"], case["lease_renewed"], None, 0)
     if case["then_advance_s"]:
         now_ns = ns(case["then_advance_s"])
-        _, later = _pass(monitor, case, case["heartbeat_after"], case["lease_renewed_after"], health, now_ns)
+        _, later = _observe(monitor, case, case["heartbeat_after"], case["lease_renewed_after"], health, now_ns)
         # A status posted in the meantime overrides the change caused by its absence.
         change = later if later or case["heartbeat_after"] is not None else change
     if change is None:
@@ -96,7 +96,7 @@ def _node_status(case: Json) -> Json:
     }
 
 
-def _pass(
+def _observe(
     monitor: NodeMonitor,
     case: Json,
     heartbeat: float | None,
@@ -104,8 +104,8 @@ def _pass(
     health: NodeHealth | None,
     now_ns: int,
 ) -> tuple[NodeHealth, HealthChange | None]:
-    sight = NodeSight(ns(case["created"]), None if heartbeat is None else "True", ns(heartbeat), ns(lease))
-    return monitor.observe(sight, health, now_ns)
+    observation = NodeObservation(ns(case["created"]), None if heartbeat is None else "True", ns(heartbeat), ns(lease))
+    return monitor.observe(observation, health, now_ns)
 
 
 def _taints(case: Json) -> Json:
@@ -125,15 +125,15 @@ def _disruption_exclusion(case: Json) -> Json:
 
 
 def _min_toleration(case: Json) -> Json:
-    least = min_toleration_seconds(case["toleration_seconds"])
-    return {"seconds": -1 if least is None else least}
+    shortest = min_toleration_seconds(case["toleration_seconds"])
+    return {"seconds": -1 if shortest is None else shortest}
 
 
 def _taint_eviction(case: Json) -> Json:
     cluster = _TaintedCluster()
     for event in sorted(case["events"], key=lambda event: event["t"]):
         cluster.fire(ns(event["t"]))
-        cluster.see(event)
+        cluster.apply(event)
     cluster.fire(ns(case["horizon_s"]))
     return {"deleted_at": cluster.deleted_at}
 
@@ -147,13 +147,13 @@ class _TaintedCluster:
         self._pods: dict[str, tuple[str | None, list[TimedToleration]]] = {}
         self._timers: dict[str, EvictionTimer | None] = {}
 
-    def see(self, event: Json) -> None:
+    def apply(self, event: Json) -> None:
         now_ns = ns(event["t"])
         if event["event"] == "node_taints":
-            self._taints[event["node"]] = [_numbered(number) for number in event["no_execute"]]
+            self._taints[event["node"]] = [_numbered_taint(number) for number in event["no_execute"]]
             changed = [pod for pod, (node, _) in self._pods.items() if node == event["node"]]
         else:
-            tolerations = [_tolerating(given) for given in event.get("tolerations", ())]
+            tolerations = [_toleration(record) for record in event.get("tolerations", ())]
             self._pods[event["pod"]] = event.get("node"), tolerations
             self.deleted_at.setdefault(event["pod"], None)
             changed = [event["pod"]]
@@ -169,12 +169,12 @@ class _TaintedCluster:
                 self.deleted_at[pod] = seconds(timer.fires_ns)
 
 
-def _numbered(number: Any) -> Taint:
+def _numbered_taint(number: Any) -> Taint:
     return Taint(f"taint-{number}", "", "NoExecute")
 
 
-def _tolerating(given: Json) -> TimedToleration:
-    return TimedToleration(Toleration(_numbered(given["taint"]).key, "Exists", "", "NoExecute"), given.get("seconds"))
+def _toleration(record: Json) -> TimedToleration:
+    return TimedToleration(Toleration(_numbered_taint(record["taint"]).key, "Exists", "", "NoExecute"), record.get("seconds"))
 
 
 def _queue(case: Json) -> Json:
@@ -192,15 +192,15 @@ def _queue(case: Json) -> Json:
         elif op == "order":
             results.append(list(queue))
         elif op == "try":
-            refused = {name for name, answer in operation.get("answers", {}).items() if answer != "success"}
-            results.append(queue.hand_out(_all_but(refused), now_ns))
+            rejected = {name for name, answer in operation.get("answers", {}).items() if answer != "success"}
+            results.append(queue.process_due(_accept_all_except(rejected), now_ns))
         else:
             raise UnknownName("queue operation", op, ("add", "remove", "clear", "order", "try"))
     return {"results": results}
 
 
-def _all_but(refused: set[str]) -> Callable[[str], bool]:
-    return lambda name: name not in refused
+def _accept_all_except(rejected: set[str]) -> Callable[[str], bool]:
+    return lambda name: name not in rejected
 
 
 def _queue_rate(case: Json) -> Json:

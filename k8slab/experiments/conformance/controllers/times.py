@@ -18,6 +18,6 @@ def ns(seconds: float | None) -> int | None:
     return seconds * SECOND_NS if isinstance(seconds, int) else round(seconds * SECOND_NS)
 
 
-def seconds(instant_ns: int) -> int | float:
+def seconds(time_ns: int) -> int | float:
     """Convert nanoseconds to seconds, as an int if the result is whole."""
-    return instant_ns // SECOND_NS if instant_ns % SECOND_NS == 0 else instant_ns / SECOND_NS
+    return time_ns // SECOND_NS if time_ns % SECOND_NS == 0 else time_ns / SECOND_NS

@@ -6,7 +6,7 @@ from typing import Any
 
 from k8slab.domain.pod_autoscaling.vertical.estimates import (
     Amounts,
-    History,
+    SampleHistory,
     amount_of,
     at_least,
     confidence,
@@ -24,10 +24,10 @@ from k8slab.experiments.conformance.controllers.times import ns
 Json = dict[str, Any]
 
 
-def _buckets(given: Json) -> Buckets:
-    if given["type"] == "linear":
-        return LinearBuckets(given["max_value"], given["bucket_size"], given["epsilon"])
-    return ExponentialBuckets(given["max_value"], given["first_bucket_size"], given["ratio"], given["epsilon"])
+def _buckets(record: Json) -> Buckets:
+    if record["type"] == "linear":
+        return LinearBuckets(record["max_value"], record["bucket_size"], record["epsilon"])
+    return ExponentialBuckets(record["max_value"], record["first_bucket_size"], record["ratio"], record["epsilon"])
 
 
 def _percentiles(case: Json) -> Json:
@@ -39,7 +39,7 @@ def _percentiles(case: Json) -> Json:
 
 def _confidence(case: Json) -> Json:
     last = max(0, case["samples"] - 1) * case["sample_gap_s"]
-    return {"confidence": confidence(History(0, ns(last), case["samples"]), ns(case["confidence_interval_s"]))}
+    return {"confidence": confidence(SampleHistory(0, ns(last), case["samples"]), ns(case["confidence_interval_s"]))}
 
 
 def _amounts(case: Json, prefix: str) -> Amounts:
@@ -47,21 +47,21 @@ def _amounts(case: Json, prefix: str) -> Amounts:
     return Amounts(amount_of(cpu * 1000), amount_of(memory))
 
 
-def _told(amounts: Amounts) -> Json:
+def _to_json(amounts: Amounts) -> Json:
     return {"cpu_cores": amounts.cpu_milli / 1000, "memory_bytes": float(amounts.memory_bytes)}
 
 
 def _confidence_multiplier(case: Json) -> Json:
     base = _amounts(case, "base")
-    return _told(with_confidence(base, case["multiplier"], case["exponent"], case["confidence"]))
+    return _to_json(with_confidence(base, case["multiplier"], case["exponent"], case["confidence"]))
 
 
 def _margin(case: Json) -> Json:
-    return _told(with_margin(_amounts(case, "base"), case["margin_fraction"]))
+    return _to_json(with_margin(_amounts(case, "base"), case["margin_fraction"]))
 
 
 def _minimum(case: Json) -> Json:
-    return _told(at_least(_amounts(case, "base"), _amounts(case, "min")))
+    return _to_json(at_least(_amounts(case, "base"), _amounts(case, "min")))
 
 
 KINDS = {

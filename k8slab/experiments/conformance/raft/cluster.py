@@ -12,27 +12,27 @@ from k8slab.domain.raft.store import MemoryLogStore
 from k8slab.experiments.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
-    OldChange,
-    change_in,
-    config_in,
-    data_in,
-    data_out,
-    membership_out,
-    message_out,
+    MembershipChangeV1,
+    decode_change,
+    decode_config,
+    decode_data,
+    encode_data,
+    encode_membership,
+    encode_message,
+    encode_progress_map,
+    encode_state,
     name,
     number,
     payload_bytes,
-    progress_map_out,
-    state_out,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, differences
+from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, changed_fields, differences
 
 DROPPED: Final = "raft proposal dropped"
 # The final proposal of a schedule was recorded without checking whether it was dropped.
-_CLOSING: Final = "final"
+_FINAL_PROPOSAL: Final = "final"
 
 
-class Work(NamedTuple):
+class ReadyAck(NamedTuple):
     """A self-addressed message that acknowledges the storing (`stored`) or applying of a `Ready`."""
 
     target: str
@@ -40,7 +40,7 @@ class Work(NamedTuple):
     stored: bool
 
 
-class App:
+class RecordingStateMachine:
     """A state machine that records the applied payloads."""
 
     def __init__(self, snapshot: Snapshot | None) -> None:
@@ -86,12 +86,12 @@ class Node:
         hard_state, log = self.store.load(
             max_applying_bytes=self.config.max_applying_bytes, payload_bytes=self.config.payload_bytes
         )
-        self.app = App(self.store.snapshot)
+        self.app = RecordingStateMachine(self.store.snapshot)
         self.raft = Raft(name(self.member), self.app.membership, config=self.config, log=log, hard_state=hard_state)
         self.reads: Json = {}
         self.up = True
         self._known_roles = self._roles
-        self._show()
+        self._offer_snapshot()
 
     @property
     def _roles(self) -> tuple[str, str]:
@@ -109,18 +109,18 @@ class Node:
             self.reads[str(read.context)] = read.index
         return ready
 
-    def keep(self, ready: Ready) -> None:
+    def persist(self, ready: Ready) -> None:
         self.store.save(ready)
         if ready.snapshot is not None and self.installs:
             self.app.install(ready.snapshot)
-            self._show()
+            self._offer_snapshot()
 
     def apply(self, ready: Ready) -> None:
         for entry in ready.committed:
             self.app.apply(entry, self.raft)
-            self._show()
+            self._offer_snapshot()
 
-    def _show(self) -> None:
+    def _offer_snapshot(self) -> None:
         """Offer the current state machine as the snapshot for lagging followers, even if it is not stored."""
         if self.app.index:
             self.raft.log.snapshot = self.app.snapshot()
@@ -129,17 +129,17 @@ class Node:
 # -- script.json -----------------------------------------------------------------
 
 
-class Script:
+class ScriptRunner:
     """The `InteractionEnv` of etcd-raft, in which each `Ready` and each delivery is an explicit step."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, Node] = {}
-        self.queue: list[Message | Work] = []
+        self.queue: list[Message | ReadyAck] = []
 
-    def do(self, step: Json) -> str | None:
+    def run_step(self, step: Json) -> str | None:
         """Run one step. Return the error message if it was rejected."""
-        refused: str | None = _SCRIPT[step["op"]](self, step)
-        return refused
+        error: str | None = _SCRIPT_STEPS[step["op"]](self, step)
+        return error
 
     @property
     def quiet(self) -> bool:
@@ -148,7 +148,7 @@ class Script:
         )
 
     def add_nodes(self, step: Json) -> None:
-        config = config_in(
+        config = decode_config(
             {"election_tick": 3, "max_inflight_msgs": 2**31 - 1, **step},
             pre_vote=step.get("pre_vote", False),
             check_quorum=step.get("check_quorum", False),
@@ -156,14 +156,14 @@ class Script:
         for _ in range(step["count"]):
             member = len(self.nodes) + 1
             # The state machines of that environment keep their history and do not install snapshots.
-            self.nodes[member] = Node(member, config, MemoryLogStore(_boot(step)), installs=False)
+            self.nodes[member] = Node(member, config, MemoryLogStore(_boot_snapshot(step)), installs=False)
 
     def process_ready(self, member: int) -> None:
         node = self.nodes[member]
         ready = node.take_ready()
         self.queue += ready.messages
         if not node.config.async_storage:
-            node.keep(ready)
+            node.persist(ready)
             node.apply(ready)
             self.queue += ready.replies
             node.raft.advance(ready)
@@ -176,31 +176,31 @@ class Script:
     def store_next(self, member: int) -> None:
         node = self.nodes[member]
         ready = node.to_store.popleft()
-        node.keep(ready)
-        self.queue += [*ready.replies, Work(name(member), ready, True)]
+        node.persist(ready)
+        self.queue += [*ready.replies, ReadyAck(name(member), ready, True)]
 
     def apply_next(self, member: int) -> None:
         node = self.nodes[member]
         ready = node.to_apply.popleft()
         node.apply(ready)
-        self.queue.append(Work(name(member), ready, False))
+        self.queue.append(ReadyAck(name(member), ready, False))
 
     def deliver(self, member: int, *, drop: bool = False, kind: str | None = None) -> bool:
         """Deliver or drop the queued messages for a member. Return whether there were any."""
         target = name(member)
-        taken = [one for one in self.queue if one.target == target and kind in (None, getattr(one, "kind", None))]
-        self.queue = [one for one in self.queue if not any(one is other for other in taken)]
-        for one in taken if not drop else ():
-            self._hand_over(self.nodes[member], one)
-        return bool(taken)
+        selected = [item for item in self.queue if item.target == target and kind in (None, getattr(item, "kind", None))]
+        self.queue = [item for item in self.queue if not any(item is other for other in selected)]
+        for item in selected if not drop else ():
+            self._dispatch(self.nodes[member], item)
+        return bool(selected)
 
-    def _hand_over(self, node: Node, one: Message | Work) -> None:
-        if isinstance(one, Message):
-            node.raft.step(one)
-        elif one.stored:
-            node.raft.stored(one.ready)
+    def _dispatch(self, node: Node, item: Message | ReadyAck) -> None:
+        if isinstance(item, Message):
+            node.raft.step(item)
+        elif item.stored:
+            node.raft.stored(item.ready)
         else:
-            node.raft.applied(one.ready)
+            node.raft.applied(item.ready)
 
     def stabilize(self, members: Iterable[int]) -> None:
         busy = True
@@ -217,11 +217,11 @@ class Script:
             for member in members:
                 busy |= self._drain(self.nodes[member].to_apply, self.apply_next, member)
 
-    def _drain(self, work: deque[Ready], do: Callable[[int], None], member: int) -> bool:
-        had = bool(work)
+    def _drain(self, work: deque[Ready], handler: Callable[[int], None], member: int) -> bool:
+        had_work = bool(work)
         while work:
-            do(member)
-        return had
+            handler(member)
+        return had_work
 
     def send_snapshot(self, step: Json) -> None:
         node = self.nodes[step["from"]]
@@ -245,7 +245,7 @@ class Script:
         return {str(member): self._observed(node) for member, node in self.nodes.items()}
 
     def _observed(self, node: Node) -> Json:
-        state = state_out(node.raft)
+        state = encode_state(node.raft)
         store = node.store
         return {
             **{field: state[field] for field in (*CORE_FIELDS, "applied")},
@@ -259,21 +259,21 @@ class Script:
             "app": {
                 "index": node.app.index,
                 "data": "".join(map(str, node.app.payloads)),
-                "conf": membership_out(node.app.membership),
+                "conf": encode_membership(node.app.membership),
             },
         }
 
-    def strict(self) -> Json:
+    def observe_strict(self) -> Json:
         """Return implementation-specific state: progress, in-flight messages and members with output."""
         leaders = {str(m): node for m, node in self.nodes.items() if node.raft.role == "leader"}
         return {
-            "progress": {member: progress_map_out(node.raft) for member, node in leaders.items()},
-            "in_flight": [message_out(one) for one in self.queue if isinstance(one, Message)],
+            "progress": {member: encode_progress_map(node.raft) for member, node in leaders.items()},
+            "in_flight": [encode_message(item) for item in self.queue if isinstance(item, Message)],
             "has_ready": [member for member, node in self.nodes.items() if node.has_output],
         }
 
 
-def _boot(step: Json) -> Snapshot | None:
+def _boot_snapshot(step: Json) -> Snapshot | None:
     """Return the snapshot from which the nodes bootstrap, if the step has one."""
     if "boot_index" not in step:
         return None
@@ -281,58 +281,58 @@ def _boot(step: Json) -> Snapshot | None:
     return Snapshot(step["boot_index"], 1, membership)
 
 
-def _propose(script: Script, step: Json) -> str | None:
-    return None if script.nodes[step["node"]].raft.propose(data_in(step["data"])) else DROPPED
+def _propose(script: ScriptRunner, step: Json) -> str | None:
+    return None if script.nodes[step["node"]].raft.propose(decode_data(step["data"])) else DROPPED
 
 
-def _propose_change(script: Script, step: Json) -> str | None:
-    change = change_in(step, OldChange if step.get("v1") else MembershipChange)
+def _propose_change(script: ScriptRunner, step: Json) -> str | None:
+    change = decode_change(step, MembershipChangeV1 if step.get("v1") else MembershipChange)
     return None if script.nodes[step["node"]].raft.propose(change) else DROPPED
 
 
-def _tick(script: Script, step: Json) -> None:
+def _tick(script: ScriptRunner, step: Json) -> None:
     node = script.nodes[step["node"]]
     for _ in range(node.config.election_ticks if step["op"] == "tick_election" else node.config.heartbeat_ticks):
         node.raft.tick()
 
 
-def _deliver(script: Script, step: Json) -> None:
+def _deliver(script: ScriptRunner, step: Json) -> None:
     for member in step["to"]:
         script.deliver(member, kind=step.get("type"))
     for member in step["drop_to"]:
         script.deliver(member, drop=True, kind=step.get("type"))
 
 
-def _for_nodes(do: Callable[[Script, int], None]) -> Callable[[Script, Json], None]:
-    def for_each(script: Script, step: Json) -> None:
+def _for_nodes(handler: Callable[[ScriptRunner, int], None]) -> Callable[[ScriptRunner, Json], None]:
+    def for_each(script: ScriptRunner, step: Json) -> None:
         for member in step.get("nodes") or [step["node"]]:
-            do(script, member)
+            handler(script, member)
 
     return for_each
 
 
-def _set_timeout(script: Script, step: Json) -> None:
+def _set_timeout(script: ScriptRunner, step: Json) -> None:
     script.nodes[step["node"]].raft.election_timeout = step["ticks"]
 
 
-def _transfer(script: Script, step: Json) -> None:
+def _transfer(script: ScriptRunner, step: Json) -> None:
     script.nodes[step["from"]].raft.transfer_leadership(name(step["to"]))
 
 
-_SCRIPT: Final[dict[str, Callable[[Script, Json], Any]]] = {
-    "add_nodes": Script.add_nodes,
+_SCRIPT_STEPS: Final[dict[str, Callable[[ScriptRunner, Json], Any]]] = {
+    "add_nodes": ScriptRunner.add_nodes,
     "campaign": lambda script, step: script.nodes[step["node"]].raft.campaign(),
-    "compact": Script.compact,
+    "compact": ScriptRunner.compact,
     "deliver": _deliver,
     "forget_leader": lambda script, step: script.nodes[step["node"]].raft.forget_leader(),
     "observe": lambda script, step: None,
-    "process_append_thread": _for_nodes(Script.store_next),
-    "process_apply_thread": _for_nodes(Script.apply_next),
-    "process_ready": _for_nodes(Script.process_ready),
+    "process_append_thread": _for_nodes(ScriptRunner.store_next),
+    "process_apply_thread": _for_nodes(ScriptRunner.apply_next),
+    "process_ready": _for_nodes(ScriptRunner.process_ready),
     "propose": _propose,
     "propose_conf_change": _propose_change,
     "report_unreachable": lambda script, step: script.nodes[step["node"]].raft.report_unreachable(name(step["peer"])),
-    "send_snapshot": Script.send_snapshot,
+    "send_snapshot": ScriptRunner.send_snapshot,
     "set_election_timeout": _set_timeout,
     "stabilize": lambda script, step: script.stabilize(step["nodes"] or list(script.nodes)),
     "tick_election": _tick,
@@ -341,38 +341,38 @@ _SCRIPT: Final[dict[str, Callable[[Script, Json], Any]]] = {
 }
 
 
-def judge_script(case: Case) -> Outcome:
+def check_script(case: Case) -> CaseResult:
     """Check a script. Only errors and quiescent states must match; other differences are just reported."""
-    script = Script()
+    script = ScriptRunner()
     before: Json = {}
     known_progress: Json = {}
     actual: list[Json] = []
     core: list[str] = []
-    beyond: list[str] = []
+    informational: list[str] = []
     for position, step in enumerate(case["steps"]):
         where = f"steps[{position}] {step['op']}"
-        error = script.do(step)
-        now = script.observe()
-        strict = script.strict()
+        error = script.run_step(step)
+        current = script.observe()
+        strict = script.observe_strict()
         # The cases list only the progress that changed.
         progress = strict["progress"]
-        strict["progress"] = changed(known_progress, progress)
+        strict["progress"] = changed_fields(known_progress, progress)
         strict["progress"].update({member: {} for member in known_progress if member not in progress})
         known_progress = progress
-        seen: Json = {"expect": {"nodes": _changed_nodes(before, now), "quiet": script.quiet}, "strict": strict}
+        observed: Json = {"expect": {"nodes": _changed_nodes(before, current), "quiet": script.quiet}, "strict": strict}
         if error:
-            seen["error"] = error
-        before = now
-        actual.append(seen)
-        strictly = core if step["expect"]["quiet"] else beyond
-        strictly += differences(f"{where}.expect", step["expect"], seen["expect"])
+            observed["error"] = error
+        before = current
+        actual.append(observed)
+        destination = core if step["expect"]["quiet"] else informational
+        destination += differences(f"{where}.expect", step["expect"], observed["expect"])
         core += differences(f"{where}.error", step.get("error"), error)
-        beyond += differences(f"{where}.strict", step["strict"], strict)
-    return Outcome(not core, "B", actual, core + [f"beyond the core: {one}" for one in beyond])
+        informational += differences(f"{where}.strict", step["strict"], strict)
+    return CaseResult(not core, "B", actual, core + [f"beyond the core: {item}" for item in informational])
 
 
-def _changed_nodes(before: Json, now: Json) -> Json:
-    changes = {member: changed(before.get(member, {}), state) for member, state in now.items()}
+def _changed_nodes(before: Json, current: Json) -> Json:
+    changes = {member: changed_fields(before.get(member, {}), state) for member, state in current.items()}
     return {member: change for member, change in changes.items() if change}
 
 
@@ -380,22 +380,22 @@ def _changed_nodes(before: Json, now: Json) -> Json:
 
 
 @dataclass
-class Lost:
+class LostSnapshot:
     """An undelivered snapshot, which is reported to its sender later."""
 
     sender: int
     receiver: str
 
 
-class Schedule:
+class ScheduleRunner:
     """A cluster with synchronous stores and one message queue, run to quiescence after each step."""
 
     def __init__(self, case: Case) -> None:
         self.queue: deque[Message] = deque()
-        self.lost: list[Lost] = []
+        self.lost: list[LostSnapshot] = []
         self.blocked: set[tuple[int, int]] = set()
         config = replace(
-            config_in(case["config"], pre_vote=case["config"]["pre_vote"], check_quorum=case["config"]["check_quorum"]),
+            decode_config(case["config"], pre_vote=case["config"]["pre_vote"], check_quorum=case["config"]["check_quorum"]),
             step_down_on_removal=True,
             payload_bytes=payload_bytes,
         )
@@ -409,9 +409,9 @@ class Schedule:
         store.hard_state = store.hard_state._replace(term=case["boot_term"], commit=case["boot_index"])
         return Node(member, config, store)
 
-    def do(self, step: Json) -> Json:
+    def run_step(self, step: Json) -> Json:
         """Run one step to quiescence, and return any output other than the node states."""
-        return _SCHEDULE[step["op"]](self, step) or {}
+        return _SCHEDULE_STEPS[step["op"]](self, step) or {}
 
     def settle(self) -> None:
         while True:
@@ -424,7 +424,7 @@ class Schedule:
 
     def _process(self, node: Node) -> None:
         ready = node.take_ready()
-        node.keep(ready)
+        node.persist(ready)
         self.queue.extend(ready.messages)
         self.queue.extend(ready.replies)
         node.apply(ready)
@@ -436,7 +436,7 @@ class Schedule:
         node = self.nodes.get(target)
         if node is None or not node.up or (source, target) in self.blocked:
             if message.kind == "snapshot":
-                self.lost.append(Lost(source, message.target))
+                self.lost.append(LostSnapshot(source, message.target))
             return
         node.raft.step(message)
         if message.kind == "snapshot" and self.nodes[source].up:
@@ -461,11 +461,11 @@ class Schedule:
     def _observed(self, node: Node) -> Json:
         if not node.up:
             return {"up": False}
-        state = state_out(node.raft)
+        state = encode_state(node.raft)
         return {
             "up": True,
             **{field: state[field] for field in (*CORE_FIELDS, "applied")},
-            "app": list(map(data_out, node.app.payloads)),
+            "app": list(map(encode_data, node.app.payloads)),
             "reads": dict(node.reads),
         }
 
@@ -476,20 +476,20 @@ class Schedule:
         return max(leaders)[1] if leaders else 0
 
 
-def _sched_propose(schedule: Schedule, step: Json) -> Json:
+def _sched_propose(schedule: ScheduleRunner, step: Json) -> Json:
     raft = schedule.nodes[step["node"]].raft
     dropped = [data for data in step["data"] if not raft.propose(data)]
     schedule.settle()
     return {"dropped": dropped}
 
 
-def _sched_heartbeat(schedule: Schedule, step: Json) -> None:
+def _sched_heartbeat(schedule: ScheduleRunner, step: Json) -> None:
     for _ in range(step["n"]):
         schedule.tick(step["node"])
         schedule.settle()
 
 
-def _sched_rounds(schedule: Schedule, step: Json) -> None:
+def _sched_rounds(schedule: ScheduleRunner, step: Json) -> None:
     for _ in range(step["n"]):
         for member, node in schedule.nodes.items():
             if node.up:
@@ -497,36 +497,36 @@ def _sched_rounds(schedule: Schedule, step: Json) -> None:
         schedule.settle()
 
 
-def _sched_partition(schedule: Schedule, step: Json) -> None:
+def _sched_partition(schedule: ScheduleRunner, step: Json) -> None:
     group_of = {member: group for group in map(tuple, step["groups"]) for member in group}
     members = list(schedule.nodes)
     schedule.blocked = {
-        (one, other)
-        for one in members
+        (source, other)
+        for source in members
         for other in members
-        if group_of.get(one, (one,)) != group_of.get(other, (other,))
+        if group_of.get(source, (source,)) != group_of.get(other, (other,))
     }
     schedule.settle()
 
 
-def _sched_heal(schedule: Schedule, step: Json) -> None:
+def _sched_heal(schedule: ScheduleRunner, step: Json) -> None:
     schedule.blocked.clear()
     schedule.report_lost()
     schedule.settle()
 
 
-def _sched_crash(schedule: Schedule, step: Json) -> None:
+def _sched_crash(schedule: ScheduleRunner, step: Json) -> None:
     schedule.nodes[step["node"]].up = False
     schedule.settle()
 
 
-def _sched_restart(schedule: Schedule, step: Json) -> None:
+def _sched_restart(schedule: ScheduleRunner, step: Json) -> None:
     schedule.nodes[step["node"]].start()
     schedule.report_lost()
     schedule.settle()
 
 
-def _sched_compact(schedule: Schedule, step: Json) -> None:
+def _sched_compact(schedule: ScheduleRunner, step: Json) -> None:
     node = schedule.nodes[step["node"]]
     snapshot = node.app.snapshot()
     node.raft.offer_snapshot(snapshot)
@@ -536,20 +536,20 @@ def _sched_compact(schedule: Schedule, step: Json) -> None:
     schedule.settle()
 
 
-def _sched_member(act: Callable[[Raft, Json], Any]) -> Callable[[Schedule, Json], None]:
+def _sched_member(act: Callable[[Raft, Json], Any]) -> Callable[[ScheduleRunner, Json], None]:
     """Return a step handler that calls `act` on one member and then runs to quiescence."""
 
-    def do(schedule: Schedule, step: Json) -> None:
+    def handler(schedule: ScheduleRunner, step: Json) -> None:
         act(schedule.nodes[step["node"]].raft, step)
         schedule.settle()
 
-    return do
+    return handler
 
 
-_SCHEDULE: Final[dict[str, Callable[[Schedule, Json], Json | None]]] = {
+_SCHEDULE_STEPS: Final[dict[str, Callable[[ScheduleRunner, Json], Json | None]]] = {
     "campaign": _sched_member(lambda raft, step: raft.campaign()),
     "compact": _sched_compact,
-    "conf_change": _sched_member(lambda raft, step: raft.propose(change_in(step["conf"]))),
+    "conf_change": _sched_member(lambda raft, step: raft.propose(decode_change(step["conf"]))),
     "crash": _sched_crash,
     "heal": _sched_heal,
     "heartbeat": _sched_heartbeat,
@@ -562,22 +562,22 @@ _SCHEDULE: Final[dict[str, Callable[[Schedule, Json], Json | None]]] = {
 }
 
 
-def judge_schedule(case: Case) -> Outcome:
-    schedule = Schedule(case)
+def check_schedule(case: Case) -> CaseResult:
+    schedule = ScheduleRunner(case)
     before: Json = {}
     actual: list[Json] = []
-    found: list[str] = []
+    mismatches: list[str] = []
     for position, step in enumerate(case["steps"]):
-        seen = schedule.do(step)
-        now = schedule.observe()
+        observed = schedule.run_step(step)
+        current = schedule.observe()
         # A restarted node reports its full state.
         known = {member: state for member, state in before.items() if state["up"]}
-        moved = {m: state for m, state in now.items() if before.get(m) != state or (state["up"] and m not in known)}
-        seen = {**seen, "expect": moved, "leader": schedule.leader}
-        before = now
-        actual.append(seen)
+        changed_nodes = {m: state for m, state in current.items() if before.get(m) != state or (state["up"] and m not in known)}
+        observed = {**observed, "expect": changed_nodes, "leader": schedule.leader}
+        before = current
+        actual.append(observed)
         expected = {key: step[key] for key in ("expect", "leader", "dropped") if key in step}
-        if step.get("data") == [_CLOSING]:
-            expected["dropped"] = seen["dropped"]
-        found += differences(f"steps[{position}] {step['op']}", expected, seen)
-    return Outcome(not found, "timed" if case["tier"] == "timed" else "B", actual, found)
+        if step.get("data") == [_FINAL_PROPOSAL]:
+            expected["dropped"] = observed["dropped"]
+        mismatches += differences(f"steps[{position}] {step['op']}", expected, observed)
+    return CaseResult(not mismatches, "timed" if case["tier"] == "timed" else "B", actual, mismatches)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from k8slab.domain.raft import Change, Entry, Log, Membership, MembershipChange, Message, Raft, RaftConfig, Snapshot
 from k8slab.domain.raft.log import payload_size
-from k8slab.domain.raft.messages import NOBODY, ReadState
+from k8slab.domain.raft.messages import NO_MEMBER, ReadState
 from k8slab.domain.raft.progress import Inflights, Progress
 
 Json = dict[str, Any]
@@ -26,13 +26,13 @@ class Fill(str):
     """A string of one repeated character, encoded as that character and a length."""
 
 
-class OldChange(MembershipChange):
+class MembershipChangeV1(MembershipChange):
     """A membership change in the single-change `ConfChange` (v1) format of etcd-raft."""
 
 
 def payload_bytes(data: Any) -> int:
     """Return the payload size as etcd-raft encodes it, where a v1 change takes four bytes."""
-    return 4 if isinstance(data, OldChange) else payload_size(data)
+    return 4 if isinstance(data, MembershipChangeV1) else payload_size(data)
 
 
 # -- IDs and payloads ------------------------------------------------------------
@@ -44,54 +44,54 @@ def name(number: int) -> str:
     >>> name(7) < name(10), name(0)
     (True, '')
     """
-    return f"{number:020d}" if number else NOBODY
+    return f"{number:020d}" if number else NO_MEMBER
 
 
 def number(member: str) -> int:
     return int(member) if member else 0
 
 
-def data_in(value: Any) -> Any:
+def decode_data(value: Any) -> Any:
     if not isinstance(value, dict):
         return value
     if "fill" in value:
         return Fill(value["fill"] * value["len"])
     if "hex" in value:
         return bytes.fromhex(value["hex"])
-    return change_in(value["conf_v1"], OldChange) if "conf_v1" in value else change_in(value["conf"])
+    return decode_change(value["conf_v1"], MembershipChangeV1) if "conf_v1" in value else decode_change(value["conf"])
 
 
-def data_out(data: Any) -> Any:
+def encode_data(data: Any) -> Any:
     if isinstance(data, Fill):
         return {"fill": data[0], "len": len(data)}
     if isinstance(data, bytes):
         return {"hex": data.hex()}
     if isinstance(data, MembershipChange):
-        return {"conf_v1" if isinstance(data, OldChange) else "conf": change_out(data)}
+        return {"conf_v1" if isinstance(data, MembershipChangeV1) else "conf": encode_change(data)}
     return data
 
 
-def change_in(value: Json, form: type[MembershipChange] = MembershipChange) -> MembershipChange:
+def decode_change(value: Json, form: type[MembershipChange] = MembershipChange) -> MembershipChange:
     changes = tuple(Change(kind, name(member)) for kind, member in value["changes"])
     return form(changes, value.get("transition", "auto"))
 
 
-def change_out(change: MembershipChange) -> Json:
-    return {"transition": change.transition, "changes": [[one.kind, number(one.member)] for one in change.changes]}
+def encode_change(change: MembershipChange) -> Json:
+    return {"transition": change.transition, "changes": [[item.kind, number(item.member)] for item in change.changes]}
 
 
-def entries_in(values: list[list[Any]]) -> tuple[Entry, ...]:
-    return tuple(Entry(value[0], value[1], data_in(value[2]) if len(value) > 2 else None) for value in values)
+def decode_entries(values: list[list[Any]]) -> tuple[Entry, ...]:
+    return tuple(Entry(value[0], value[1], decode_data(value[2]) if len(value) > 2 else None) for value in values)
 
 
-def entries_out(entries: Any) -> list[list[Any]]:
-    return [[e.index, e.term] if e.data is None else [e.index, e.term, data_out(e.data)] for e in entries]
+def encode_entries(entries: Any) -> list[list[Any]]:
+    return [[e.index, e.term] if e.data is None else [e.index, e.term, encode_data(e.data)] for e in entries]
 
 
 # -- memberships -----------------------------------------------------------------
 
 
-def membership_in(conf: Json) -> Membership:
+def decode_membership(conf: Json) -> Membership:
     return Membership.of(
         map(name, conf["voters"]),
         outgoing=map(name, conf["outgoing"]),
@@ -101,7 +101,7 @@ def membership_in(conf: Json) -> Membership:
     )
 
 
-def membership_out(membership: Membership) -> Json:
+def encode_membership(membership: Membership) -> Json:
     return {
         "voters": _numbers(membership.voters),
         "outgoing": _numbers(membership.outgoing),
@@ -115,20 +115,20 @@ def _numbers(members: Any) -> list[int]:
     return sorted(map(number, members))
 
 
-def snapshot_in(value: Json) -> Snapshot:
-    return Snapshot(value["index"], value["term"], membership_in(value["conf"]))
+def decode_snapshot(value: Json) -> Snapshot:
+    return Snapshot(value["index"], value["term"], decode_membership(value["conf"]))
 
 
-def snapshot_out(snapshot: Snapshot) -> Json:
-    return {"index": snapshot.index, "term": snapshot.term, "conf": membership_out(snapshot.membership)}
+def encode_snapshot(snapshot: Snapshot) -> Json:
+    return {"index": snapshot.index, "term": snapshot.term, "conf": encode_membership(snapshot.membership)}
 
 
 # -- messages --------------------------------------------------------------------
 
 
-def message_in(value: Json) -> Message:
-    entries = entries_in(value.get("entries", []))
-    context = _context_in(value.get("context"))
+def decode_message(value: Json) -> Message:
+    entries = decode_entries(value.get("entries", []))
+    context = _decode_context(value.get("context"))
     if value["type"] in _READS:
         context, entries = entries[0].data if entries else _NO_READ, ()
     return Message(
@@ -142,14 +142,14 @@ def message_in(value: Json) -> Message:
         commit=value.get("commit", 0),
         reject=value.get("reject", False),
         hint=value.get("reject_hint", 0),
-        snapshot=snapshot_in(value["snapshot"]) if "snapshot" in value else None,
+        snapshot=decode_snapshot(value["snapshot"]) if "snapshot" in value else None,
         context=context,
     )
 
 
-def message_out(message: Message) -> Json:
+def encode_message(message: Message) -> Json:
     """Encode a message, omitting zero and empty fields."""
-    reads = message.kind in _READS
+    is_read = message.kind in _READS
     value = {
         "type": message.kind,
         "from": number(message.source),
@@ -157,12 +157,12 @@ def message_out(message: Message) -> Json:
         "term": message.term,
         "index": message.index,
         "log_term": message.log_term,
-        "entries": entries_out(_read_entries(message) if reads else message.entries),
+        "entries": encode_entries(_read_entries(message) if is_read else message.entries),
         "commit": message.commit,
         "reject": message.reject,
         "reject_hint": message.hint,
-        "snapshot": snapshot_out(message.snapshot) if message.snapshot is not None else None,
-        "context": None if reads else _context_out(message.context),
+        "snapshot": encode_snapshot(message.snapshot) if message.snapshot is not None else None,
+        "context": None if is_read else _encode_context(message.context),
     }
     return {key: part for key, part in value.items() if part}
 
@@ -171,20 +171,20 @@ def _read_entries(message: Message) -> list[Entry]:
     return [] if message.context is _NO_READ else [Entry(0, 0, message.context)]
 
 
-def _context_in(value: Any) -> Any:
+def _decode_context(value: Any) -> Any:
     """Decode a context. Eight bytes are a little-endian read sequence number; other values are opaque."""
-    context = data_in(value)
+    context = decode_data(value)
     return int.from_bytes(context, "little") if isinstance(context, bytes) and len(context) == 8 else context
 
 
-def _context_out(context: Any) -> Any:
-    return data_out(context.to_bytes(8, "little") if isinstance(context, int) else context)
+def _encode_context(context: Any) -> Any:
+    return encode_data(context.to_bytes(8, "little") if isinstance(context, int) else context)
 
 
 # -- configurations and states ---------------------------------------------------
 
 
-def config_in(config: Json, *, pre_vote: bool = False, check_quorum: bool = False) -> RaftConfig:
+def decode_config(config: Json, *, pre_vote: bool = False, check_quorum: bool = False) -> RaftConfig:
     return RaftConfig(
         election_ticks=config.get("election_tick", 10),
         heartbeat_ticks=config.get("heartbeat_tick", 1),
@@ -204,26 +204,26 @@ def config_in(config: Json, *, pre_vote: bool = False, check_quorum: bool = Fals
     )
 
 
-def state_in(state: Json, config: Json) -> Raft:
+def decode_state(state: Json, config: Json) -> Raft:
     """Create a member in a recorded state."""
-    settings = config_in(config, pre_vote=state["pre_vote"], check_quorum=state["check_quorum"])
-    raft = Raft(name(state["id"]), membership_in(state["conf"]), config=settings, log=_log_in(state, settings))
-    force(raft, state)
+    settings = decode_config(config, pre_vote=state["pre_vote"], check_quorum=state["check_quorum"])
+    raft = Raft(name(state["id"]), decode_membership(state["conf"]), config=settings, log=_decode_log(state, settings))
+    override_state(raft, state)
     # A recorded state omits the commit index sent to each follower, but a pending snapshot implies it.
     for progress in raft.tracker.progress.values():
         progress.sent_commit = progress.pending_snapshot
     return raft
 
 
-def _log_in(state: Json, config: RaftConfig) -> Log:
+def _decode_log(state: Json, config: RaftConfig) -> Log:
     base, base_term = state["log_base"]
-    snapshot = Snapshot(base, base_term, membership_in(state["conf"]))
+    snapshot = Snapshot(base, base_term, decode_membership(state["conf"]))
     log = Log.starting_at(snapshot, max_applying_bytes=config.max_applying_bytes, payload_bytes=payload_bytes)
-    log.entries = list(entries_in(state["log"]))
+    log.entries = list(decode_entries(state["log"]))
     return log
 
 
-def force(raft: Raft, fields: Json) -> None:
+def override_state(raft: Raft, fields: Json) -> None:
     """Overwrite fields of a member's state directly, as the etcd-raft tests do."""
     # Set the log base and the log first. Set progress last, because setting the membership resets it.
     order = {"log_base": -2, "log": -1, "progress": 1}
@@ -234,9 +234,9 @@ def force(raft: Raft, fields: Json) -> None:
             setattr(raft, _ATTRIBUTES[field], fields[field])
 
 
-def state_out(raft: Raft) -> Json:
+def encode_state(raft: Raft) -> Json:
     log = raft.log
-    leads = raft.role == "leader"
+    is_leader = raft.role == "leader"
     candidate = raft.role in ("candidate", "pre_candidate")
     return {
         "id": number(raft.member_id),
@@ -247,10 +247,10 @@ def state_out(raft: Raft) -> Json:
         "commit": log.committed,
         "applied": log.applied,
         "log_base": [log.base_index, log.base_term],
-        "log": entries_out(log.entries),
+        "log": encode_entries(log.entries),
         "stable": log.stable,
         "unstable_snapshot": log.received.index if log.received is not None else 0,
-        "conf": membership_out(raft.tracker.membership),
+        "conf": encode_membership(raft.tracker.membership),
         "pre_vote": raft.config.pre_vote,
         "check_quorum": raft.config.check_quorum,
         "election_elapsed": raft.election_elapsed,
@@ -258,18 +258,18 @@ def state_out(raft: Raft) -> Json:
         "randomized_timeout": raft.election_timeout,
         "lead_transferee": number(raft.transferee),
         "votes": {str(number(m)): granted for m, granted in raft.tracker.votes.items()} if candidate else {},
-        "read_states": [[read.index, data_out(read.context)] for read in raft.read_states],
-        "progress": progress_map_out(raft) if leads else {},
+        "read_states": [[read.index, encode_data(read.context)] for read in raft.read_states],
+        "progress": encode_progress_map(raft) if is_leader else {},
         "pending_conf_index": raft.pending_change_index,
         "uncommitted_size": raft.uncommitted_bytes,
     }
 
 
-def progress_map_out(raft: Raft) -> Json:
-    return {str(number(member)): progress_out(progress) for member, progress in raft.tracker.progress.items()}
+def encode_progress_map(raft: Raft) -> Json:
+    return {str(number(member)): encode_progress(progress) for member, progress in raft.tracker.progress.items()}
 
 
-def progress_out(progress: Progress) -> Json:
+def encode_progress(progress: Progress) -> Json:
     value = {
         "match": progress.match,
         "next": progress.next,
@@ -287,15 +287,15 @@ def progress_out(progress: Progress) -> Json:
 def _set_progress(raft: Raft, value: Json) -> None:
     """Overwrite the recorded progress fields of each follower, and keep the others."""
     limits = raft.config.max_inflight_messages, raft.config.max_inflight_bytes
-    for member, one in value.items():
+    for member, fields in value.items():
         progress = raft.tracker.progress.setdefault(name(int(member)), Progress(inflights=Inflights(*limits)))
-        progress.match, progress.next = one["match"], one["next"]
-        progress.state = one["state"]
-        progress.flow_paused = one.get("paused", False)
-        progress.recent_active = one.get("recent_active", False)
-        progress.is_learner = one.get("learner", False)
-        progress.pending_snapshot = one.get("pending_snapshot", 0)
-        count = one.get("inflight", 0)
+        progress.match, progress.next = fields["match"], fields["next"]
+        progress.state = fields["state"]
+        progress.flow_paused = fields.get("paused", False)
+        progress.recent_active = fields.get("recent_active", False)
+        progress.is_learner = fields.get("learner", False)
+        progress.pending_snapshot = fields.get("pending_snapshot", 0)
+        count = fields.get("inflight", 0)
         if count != progress.inflights.count:
             # The case does not record which entries are in flight, so assume the latest ones.
             progress.inflights.clear()
@@ -312,7 +312,7 @@ def _set_base(raft: Raft, value: list[int]) -> None:
 
 
 def _set_log(raft: Raft, value: list[list[Any]]) -> None:
-    raft.log.entries = list(entries_in(value))
+    raft.log.entries = list(decode_entries(value))
 
 
 def _set_stable(raft: Raft, value: int) -> None:
@@ -330,9 +330,9 @@ def _set_received(raft: Raft, value: int) -> None:
 
 
 def _set_membership(raft: Raft, value: Json) -> None:
-    membership = membership_in(value)
+    membership = decode_membership(value)
     if membership != raft.tracker.membership:
-        raft.tracker.change(membership, membership.members, raft.log.last_index)
+        raft.tracker.set_membership(membership, membership.members, raft.log.last_index)
 
 
 def _set_votes(raft: Raft, value: Json) -> None:
@@ -340,7 +340,7 @@ def _set_votes(raft: Raft, value: Json) -> None:
 
 
 def _set_reads(raft: Raft, value: list[list[Any]]) -> None:
-    raft.read_states = [ReadState(index, data_in(context)) for index, context in value]
+    raft.read_states = [ReadState(index, decode_data(context)) for index, context in value]
 
 
 _ATTRIBUTES: Final = {

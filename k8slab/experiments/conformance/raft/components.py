@@ -11,24 +11,24 @@ from k8slab.domain.raft.membership import MembershipChange
 from k8slab.domain.raft.progress import Inflights, Progress
 from k8slab.domain.raft.quorum import UNBOUNDED, joint_committed_index, joint_vote_result
 from k8slab.domain.raft.store import MemoryLogStore
-from k8slab.domain.raft.tracker import Tracker
+from k8slab.domain.raft.tracker import ProgressTracker
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.raft.codec import (
     Json,
-    change_in,
-    entries_in,
-    entries_out,
-    membership_in,
-    membership_out,
+    decode_change,
+    decode_entries,
+    decode_membership,
+    encode_entries,
+    encode_membership,
     name,
     number,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, Outcome, compared
+from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, compare_exactly
 
 # -- quorum.json -----------------------------------------------------------------
 
 
-def judge_quorum(case: Case) -> Outcome:
+def check_quorum_case(case: Case) -> CaseResult:
     """Check a quorum case, also with the voter sets swapped and with a single set joined to itself."""
     voters, outgoing = case["voters"], case["outgoing"] or []
     halves = [(voters, outgoing), (outgoing, voters)]
@@ -36,7 +36,7 @@ def judge_quorum(case: Case) -> Outcome:
         halves.append((voters, voters))
     results = [_quorum(case, *pair) for pair in halves]
     differing = next((result for result in results if result != results[0]), results[0])
-    return compared("A", case["expect"], differing)
+    return compare_exactly("A", case["expect"], differing)
 
 
 def _quorum(case: Case, voters: list[int], outgoing: list[int]) -> Any:
@@ -54,31 +54,31 @@ def _quorum(case: Case, voters: list[int], outgoing: list[int]) -> Any:
 _MEMBERS: Final = ("voters", "outgoing", "learners", "learners_next")
 
 
-def judge_confchange(case: Case) -> Outcome:
+def check_confchange(case: Case) -> CaseResult:
     if "steps" in case:
-        tracker = Tracker(RaftConfig(max_inflight_messages=case.get("max_inflight", 10)))
+        tracker = ProgressTracker(RaftConfig(max_inflight_messages=case.get("max_inflight", 10)))
         actual = [_change(tracker, step) for step in case["steps"]]
-        return compared("A", [step["expect"] for step in case["steps"]], actual)
-    return compared("A", case["expect"], _CONFCHANGE[case["op"]](case))
+        return compare_exactly("A", [step["expect"] for step in case["steps"]], actual)
+    return compare_exactly("A", case["expect"], _CONFCHANGE[case["op"]](case))
 
 
-def _change(tracker: Tracker, step: Json) -> Json:
-    changes = change_in({"changes": step["changes"]}).changes
-    present, fresh = tracker.membership, frozenset[str]()
+def _change(tracker: ProgressTracker, step: Json) -> Json:
+    changes = decode_change({"changes": step["changes"]}).changes
+    current, added = tracker.membership, frozenset[str]()
     try:
         if step["op"] == "simple":
-            membership, fresh = present.simple(changes)
+            membership, added = current.simple(changes)
         elif step["op"] == "enter_joint":
-            membership, fresh = present.enter_joint(changes, auto_leave=step["auto_leave"])
+            membership, added = current.enter_joint(changes, auto_leave=step["auto_leave"])
         else:
-            membership = present.leave_joint()
+            membership = current.leave_joint()
     except MembershipError as error:
         return {"error": error.reason}
-    tracker.change(membership, fresh, step["last_index"])
-    return {"config": membership_out(membership), "progress": _progress_of(tracker)}
+    tracker.set_membership(membership, added, step["last_index"])
+    return {"config": encode_membership(membership), "progress": _progress_of(tracker)}
 
 
-def _progress_of(tracker: Tracker) -> Json:
+def _progress_of(tracker: ProgressTracker) -> Json:
     return {
         str(number(member)): {
             "state": progress.state,
@@ -92,9 +92,9 @@ def _progress_of(tracker: Tracker) -> Json:
 
 def _restore(case: Case) -> Json:
     """Restore a membership through a tracker, whose progress must cover exactly the members."""
-    tracker = Tracker(RaftConfig())
-    membership = membership_in(case["conf_state"])
-    tracker.change(membership, membership.members, case["last_index"])
+    tracker = ProgressTracker(RaftConfig())
+    membership = decode_membership(case["conf_state"])
+    tracker.set_membership(membership, membership.members, case["last_index"])
     restored = Membership.of(
         [m for m in tracker.progress if m in membership.voters],
         outgoing=[m for m in tracker.progress if m in membership.outgoing],
@@ -102,11 +102,11 @@ def _restore(case: Case) -> Json:
         learners_next=membership.learners_next,
         auto_leave=membership.auto_leave,
     )
-    return {"config": membership_out(restored)}
+    return {"config": encode_membership(restored)}
 
 
 def _is_leave_joint(case: Case) -> bool:
-    change: MembershipChange = change_in(case)
+    change: MembershipChange = decode_change(case)
     return change.leaves_joint
 
 
@@ -133,14 +133,14 @@ _CONFCHANGE: Final[dict[str, Callable[[Case], Any]]] = {
 # -- log.json --------------------------------------------------------------------
 
 
-def judge_log(case: Case) -> Outcome:
-    return compared("A", case["expect"], _LOG[case["op"]](case))
+def check_log(case: Case) -> CaseResult:
+    return compare_exactly("A", case["expect"], _LOG[case["op"]](case))
 
 
 def _log(case: Case, entries: str = "log") -> Log:
     index, term = case.get("log_base", [0, 0])
     log = Log.starting_at(Snapshot(index, term, Membership()))
-    log.append(entries_in(case[entries]))
+    log.append(decode_entries(case[entries]))
     log.start_storing()
     log.stored_to(log.last_index, log.last_term)
     log.commit_to(case.get("commit", 0))
@@ -149,15 +149,15 @@ def _log(case: Case, entries: str = "log") -> Log:
 
 def _append(case: Case) -> Json:
     log = _log(case, "stable_log")
-    last = log.append(entries_in(case["entries"]))
-    return {"last_index": last, "log": entries_out(log.entries), "first_unstable": log.stable + 1}
+    last = log.append(decode_entries(case["entries"]))
+    return {"last_index": last, "log": encode_entries(log.entries), "first_unstable": log.stable + 1}
 
 
 def _maybe_append(case: Case) -> Json:
     log = _log(case)
     try:
         index, term = case["prev"]
-        last = log.maybe_append(index, term, entries_in(case["entries"]), case["leader_commit"])
+        last = log.maybe_append(index, term, decode_entries(case["entries"]), case["leader_commit"])
     except LogConflict:
         return {"panic": True}
     return {"last_new": last or 0, "ok": last is not None, "commit": log.committed}
@@ -166,7 +166,7 @@ def _maybe_append(case: Case) -> Json:
 def _store(case: Case) -> MemoryLogStore:
     index, term = case["log_base"]
     store = MemoryLogStore(Snapshot(index, term, Membership()))
-    store.append(entries_in(case["log"]))
+    store.append(decode_entries(case["log"]))
     return store
 
 
@@ -185,20 +185,20 @@ def _storage_compact(case: Case) -> Json:
         store.compact(case["index"])
     except InputError:
         error = {"error": "compacted" if case["index"] <= store.base_index else "unavailable"}
-    return {**error, "log_base": [store.base_index, store.base_term], "log": entries_out(store.entries)}
+    return {**error, "log_base": [store.base_index, store.base_term], "log": encode_entries(store.entries)}
 
 
 def _storage_append(case: Case) -> Json:
     store = _store(case)
     try:
-        store.append(entries_in(case["entries"]))
+        store.append(decode_entries(case["entries"]))
     except LogConflict:
         return {"panic": True}
-    return {"log": entries_out(store.entries)}
+    return {"log": encode_entries(store.entries)}
 
 
 _LOG: Final[dict[str, Callable[[Case], Any]]] = {
-    "find_conflict": lambda case: _log(case).find_conflict(entries_in(case["entries"])),
+    "find_conflict": lambda case: _log(case).find_conflict(decode_entries(case["entries"])),
     "find_conflict_by_term": lambda case: _log(case).find_conflict_by_term(case["index"], case["term"])[0],
     "is_up_to_date": lambda case: _log(case).is_up_to_date(case["last_index"], case["last_term"]),
     "append": _append,
@@ -211,13 +211,13 @@ _LOG: Final[dict[str, Callable[[Case], Any]]] = {
 # -- progress.json ---------------------------------------------------------------
 
 
-def judge_progress(case: Case) -> Outcome:
+def check_progress(case: Case) -> CaseResult:
     if case["op"] == "inflights_seq":
-        return compared("A", [step.get("expect") for step in case["steps"]], _inflights_seq(case))
+        return compare_exactly("A", [step.get("expect") for step in case["steps"]], _inflights_seq(case))
     if case["op"] == "inflights_full":
-        asked = ("full_after", "full_again_after")
-        return compared("A", {key: case[key] for key in asked if key in case}, _inflights_full(case))
-    return compared("A", case["expect"], _PROGRESS[case["op"]](case))
+        keys = ("full_after", "full_again_after")
+        return compare_exactly("A", {key: case[key] for key in keys if key in case}, _inflights_full(case))
+    return compare_exactly("A", case["expect"], _PROGRESS[case["op"]](case))
 
 
 def _progress(state: Json) -> Progress:

@@ -6,22 +6,22 @@ from collections import deque
 from typing import Any
 
 from k8slab.domain.raft import Raft, Snapshot, follower, replication
-from k8slab.domain.raft.messages import NOBODY, Message
+from k8slab.domain.raft.messages import NO_MEMBER, Message
 from k8slab.experiments.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
-    change_in,
-    data_in,
-    entries_in,
-    force,
-    membership_in,
-    message_in,
-    message_out,
+    decode_change,
+    decode_data,
+    decode_entries,
+    decode_membership,
+    decode_message,
+    decode_state,
+    encode_message,
+    encode_state,
     name,
-    state_in,
-    state_out,
+    override_state,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, Outcome, changed, compared, differences
+from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, changed_fields, compare_exactly, differences
 
 DROPPED = "raft proposal dropped"
 NO_SUCH_PEER = "raft: cannot step as peer not found"
@@ -33,7 +33,7 @@ def deliver(raft: Raft, value: Json) -> str | None:
     """Deliver a message or perform a local one. Return the etcd-raft error message, if any."""
     kind, source, term = value["type"], name(value.get("from", 0)), value.get("term", 0)
     if kind in _LOCAL and term > raft.term:
-        raft.become_follower(term, NOBODY)
+        raft.become_follower(term, NO_MEMBER)
     if kind in _LOCAL and 0 < term < raft.term:
         return None
     if kind == "campaign":
@@ -50,7 +50,7 @@ def deliver(raft: Raft, value: Json) -> str | None:
         raft.report_snapshot(source, failed=value.get("reject", False))
     else:
         known = len(raft.read_states)
-        accepted = raft.step(message_in(value))
+        accepted = raft.step(decode_message(value))
         if kind == "read_index_resp" and len(value.get("entries", ())) != 1:
             del raft.read_states[known:]  # The response does not identify a read.
         if not accepted and kind == "propose":
@@ -71,7 +71,7 @@ def flush(raft: Raft) -> None:
                 raft.messages.append(reply)
 
 
-def sent_by(raft: Raft) -> list[Message]:
+def drain_messages(raft: Raft) -> list[Message]:
     """Flush a member, then remove and return its outgoing messages."""
     flush(raft)
     sent, raft.messages = raft.messages, []
@@ -82,25 +82,25 @@ class Recorder:
     """Records a member's state changes and outgoing messages between steps."""
 
     def __init__(self, state: Json, config: Json) -> None:
-        self.raft = state_in(state, config)
-        self.before = state_out(self.raft)
+        self.raft = decode_state(state, config)
+        self.before = encode_state(self.raft)
         self._messages = 0
         self._replies = 0
 
-    def seen(self) -> Json:
+    def take_changes(self) -> Json:
         """Return the changes since the last checkpoint in the format of the cases, and set a new checkpoint."""
-        raft, after = self.raft, state_out(self.raft)
+        raft, after = self.raft, encode_state(self.raft)
         new = {
-            "expect": changed(self.before, after),
-            "out": list(map(message_out, raft.messages[self._messages :])),
-            "out_persist": list(map(message_out, raft.replies[self._replies :])),
+            "expect": changed_fields(self.before, after),
+            "out": list(map(encode_message, raft.messages[self._messages :])),
+            "out_persist": list(map(encode_message, raft.replies[self._replies :])),
         }
-        self.look_away()
+        self.checkpoint()
         return {key: value for key, value in new.items() if value}
 
-    def look_away(self) -> None:
+    def checkpoint(self) -> None:
         """Make the current state the baseline for later changes."""
-        self.before = state_out(self.raft)
+        self.before = encode_state(self.raft)
         self._messages, self._replies = len(self.raft.messages), len(self.raft.replies)
 
     def flush(self) -> None:
@@ -111,60 +111,60 @@ class Recorder:
     def collect(self) -> list[Message]:
         """Flush, then remove and return the outgoing messages."""
         self._messages = self._replies = 0
-        return sent_by(self.raft)
+        return drain_messages(self.raft)
 
 
-def judge_transition(case: Case) -> Outcome:
+def check_transition(case: Case) -> CaseResult:
     recorder = Recorder(case["before"], case["config"])
-    patience = recorder.raft.election_timeout
+    timeout = recorder.raft.election_timeout
     error = deliver(recorder.raft, case["message"])
-    recorder.raft.election_timeout = case.get("inject_timeout", patience)
-    seen = recorder.seen()
-    actual = {"after": seen.pop("expect", {}), **seen, **({"error": error} if error else {})}
+    recorder.raft.election_timeout = case.get("inject_timeout", timeout)
+    observed = recorder.take_changes()
+    actual = {"after": observed.pop("expect", {}), **observed, **({"error": error} if error else {})}
     # The timeout is random, so it is never compared.
     actual["after"].pop("randomized_timeout", None)
     expected = {key: case[key] for key in ("after", "out", "out_persist", "error") if key in case}
-    return compared("C", expected, actual)
+    return compare_exactly("C", expected, actual)
 
 
 # -- node.json -------------------------------------------------------------------
 
 
-def judge_node(case: Case) -> Outcome:
+def check_node(case: Case) -> CaseResult:
     recorder = Recorder(case["init"], case["config"])
     actual: list[Json] = []
-    found: list[str] = []
+    mismatches: list[str] = []
     for position, step in enumerate(case["steps"]):
-        seen = _do(recorder, step)
+        observed = _run_node_step(recorder, step)
         expected = {
             key: step[key]
             for key in ("expect", "out", "out_persist", "error", "returns", "collected")
             if key in step and step[key] != []
         }
-        actual.append(seen)
-        found += differences(f"steps[{position}] {step['op']}", expected, seen)
-    return Outcome(not found, "C", actual, found)
+        actual.append(observed)
+        mismatches += differences(f"steps[{position}] {step['op']}", expected, observed)
+    return CaseResult(not mismatches, "C", actual, mismatches)
 
 
-def _do(recorder: Recorder, step: Json) -> Json:
-    force(recorder.raft, step.get("force", {}))
-    recorder.look_away()
+def _run_node_step(recorder: Recorder, step: Json) -> Json:
+    override_state(recorder.raft, step.get("force", {}))
+    recorder.checkpoint()
     # Keep the timeout unless the step injects one, so that no case depends on this core's random draws.
-    patience, special = recorder.raft.election_timeout, dict[str, Any]()
+    timeout, extra = recorder.raft.election_timeout, dict[str, Any]()
     if step["op"] == "flush":
         recorder.flush()
     elif step["op"] == "collect":
-        special["collected"] = list(map(message_out, recorder.collect()))
+        extra["collected"] = list(map(encode_message, recorder.collect()))
     elif step["op"] == "step":
-        special["error"] = deliver(recorder.raft, step["arg"])
+        extra["error"] = deliver(recorder.raft, step["arg"])
     else:
-        special["returns"] = _OPERATIONS[step["op"]](recorder.raft, step.get("arg"))
-    recorder.raft.election_timeout = step.get("inject_timeout", patience)
-    seen = recorder.seen()
-    seen.get("expect", {}).pop("randomized_timeout", None)
-    if not seen.get("expect", True):
-        del seen["expect"]
-    return {**seen, **{key: value for key, value in special.items() if value not in (None, [])}}
+        extra["returns"] = _OPERATIONS[step["op"]](recorder.raft, step.get("arg"))
+    recorder.raft.election_timeout = step.get("inject_timeout", timeout)
+    observed = recorder.take_changes()
+    observed.get("expect", {}).pop("randomized_timeout", None)
+    if not observed.get("expect", True):
+        del observed["expect"]
+    return {**observed, **{key: value for key, value in extra.items() if value not in (None, [])}}
 
 
 def _load_state(raft: Raft, state: Json) -> None:
@@ -173,7 +173,7 @@ def _load_state(raft: Raft, state: Json) -> None:
 
 
 def _leader_append(raft: Raft, entries: list[list[Any]]) -> bool:
-    return replication.append_own(raft, entries_in(entries))
+    return replication.append_entries(raft, decode_entries(entries))
 
 
 def _send_append(raft: Raft, arg: Json) -> None:
@@ -181,24 +181,24 @@ def _send_append(raft: Raft, arg: Json) -> None:
 
 
 def _send_heartbeat(raft: Raft, arg: Json) -> None:
-    replication.send_heartbeat(raft, name(arg["to"]), data_in(arg.get("context")))
+    replication.send_heartbeat(raft, name(arg["to"]), decode_data(arg.get("context")))
 
 
 def _handle(raft: Raft, arg: Json) -> None:
-    accept = {
-        "append": follower.accept_append,
-        "heartbeat": follower.accept_heartbeat,
-        "snapshot": follower.accept_snapshot,
+    handlers = {
+        "append": follower.handle_append,
+        "heartbeat": follower.handle_heartbeat,
+        "snapshot": follower.handle_snapshot,
     }
-    accept[arg["type"]](raft, message_in(arg))
+    handlers[arg["type"]](raft, decode_message(arg))
 
 
 def _restore(raft: Raft, arg: Json) -> bool:
-    return follower.restore(raft, Snapshot(arg["index"], arg["term"], membership_in(arg["conf"])))
+    return follower.restore(raft, Snapshot(arg["index"], arg["term"], decode_membership(arg["conf"])))
 
 
 def _apply_change(raft: Raft, arg: Json) -> None:
-    raft.apply_change(change_in(arg))
+    raft.apply_change(decode_change(arg))
 
 
 _OPERATIONS: dict[str, Any] = {
@@ -242,9 +242,9 @@ class FifoNetwork:
             if recorder is None:
                 continue
             deliver(recorder.raft, value)
-            queue.extend(sent for sent in map(message_out, recorder.collect()) if self._passes(sent))
+            queue.extend(sent for sent in map(encode_message, recorder.collect()) if self._passes(sent))
 
-    def change(self, step: Json) -> None:
+    def update_rules(self, step: Json) -> None:
         """Update the rules for dropping messages."""
         op: str = step["op"]
         arg: Any = step.get("arg")
@@ -264,37 +264,37 @@ class FifoNetwork:
         return value["type"] not in self.ignored and (value.get("from", 0), value.get("to", 0)) not in self.cut
 
 
-def judge_network(case: Case) -> Outcome:
+def check_network(case: Case) -> CaseResult:
     network = FifoNetwork(case)
     actual: list[Json] = []
     core: list[str] = []
-    beyond: list[str] = []
+    informational: list[str] = []
     for position, step in enumerate(case["steps"]):
-        seen = _do_on_network(network, step)
-        actual.append({"expect": seen} if seen else {})
-        for difference in differences(f"steps[{position}] {step['op']}", step.get("expect", {}), seen):
-            (core if _is_core(difference) else beyond).append(difference)
-    return Outcome(not core, "B", actual, core + [f"beyond the core: {one}" for one in beyond])
+        observed = _run_network_step(network, step)
+        actual.append({"expect": observed} if observed else {})
+        for difference in differences(f"steps[{position}] {step['op']}", step.get("expect", {}), observed):
+            (core if _is_core(difference) else informational).append(difference)
+    return CaseResult(not core, "B", actual, core + [f"beyond the core: {text}" for text in informational])
 
 
-def _do_on_network(network: FifoNetwork, step: Json) -> Json:
+def _run_network_step(network: FifoNetwork, step: Json) -> Json:
     for member, fields in step.get("force", {}).items():
-        force(network.recorders[int(member)].raft, fields)
-        network.recorders[int(member)].look_away()
-    patience = {str(member): recorder.raft.election_timeout for member, recorder in network.recorders.items()}
-    patience |= step.get("inject_timeout", {})
+        override_state(network.recorders[int(member)].raft, fields)
+        network.recorders[int(member)].checkpoint()
+    timeout = {str(member): recorder.raft.election_timeout for member, recorder in network.recorders.items()}
+    timeout |= step.get("inject_timeout", {})
     if step["op"] == "send":
         network.send(step["arg"])
     else:
-        network.change(step)
-    seen = {}
+        network.update_rules(step)
+    observed = {}
     for member, recorder in network.recorders.items():
-        recorder.raft.election_timeout = patience[str(member)]
-        new = recorder.seen().get("expect", {})
+        recorder.raft.election_timeout = timeout[str(member)]
+        new = recorder.take_changes().get("expect", {})
         new.pop("randomized_timeout", None)
         if new:
-            seen[str(member)] = new
-    return seen
+            observed[str(member)] = new
+    return observed
 
 
 def _is_core(difference: str) -> bool:

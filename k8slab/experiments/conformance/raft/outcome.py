@@ -11,7 +11,7 @@ Tier = Literal["A", "B", "C", "timed", "statistical"]
 
 
 @dataclass(frozen=True)
-class Outcome:
+class CaseResult:
     """The result of one case.
 
     passed      : whether everything that the tier requires matches
@@ -28,10 +28,10 @@ class Outcome:
     differences: list[str] = field(default_factory=list)
 
 
-def compared(tier: Tier, expected: Any, actual: Any) -> Outcome:
+def compare_exactly(tier: Tier, expected: Any, actual: Any) -> CaseResult:
     """Return the outcome of a case that must match exactly."""
-    found = list(differences("", expected, actual))
-    return Outcome(not found, tier, actual, found)
+    mismatches = list(differences("", expected, actual))
+    return CaseResult(not mismatches, tier, actual, mismatches)
 
 
 def differences(path: str, expected: Any, actual: Any) -> Iterator[str]:
@@ -46,12 +46,12 @@ def differences(path: str, expected: Any, actual: Any) -> Iterator[str]:
             else:
                 yield from differences(where, expected[key], actual[key])
     elif isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
-        for position, (wanted, found) in enumerate(zip(expected, actual, strict=True)):
-            yield from differences(f"{path}[{position}]", wanted, found)
+        for position, (expected_item, actual_item) in enumerate(zip(expected, actual, strict=True)):
+            yield from differences(f"{path}[{position}]", expected_item, actual_item)
     elif type(expected) is not type(actual) or expected != actual:
         yield f"{path or 'value'}: expected {expected!r}, got {actual!r}"
 
 
-def changed(before: dict[str, Any], after: dict[str, Any]) -> dict[str, Any]:
+def changed_fields(before: dict[str, Any], after: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of `after` that are new or differ from `before`."""
     return {key: value for key, value in after.items() if key not in before or before[key] != value}

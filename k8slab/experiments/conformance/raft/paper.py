@@ -11,26 +11,26 @@ from typing import Any, Final
 
 from k8slab.domain.raft import Log, Membership, Message, Raft, RaftConfig, Snapshot, follower, replication
 from k8slab.domain.raft.messages import Entry
-from k8slab.experiments.conformance.raft.codec import Json, entries_in, entries_out, name, number
-from k8slab.experiments.conformance.raft.member import sent_by
-from k8slab.experiments.conformance.raft.outcome import Case, Outcome, compared
+from k8slab.experiments.conformance.raft.codec import Json, decode_entries, encode_entries, name, number
+from k8slab.experiments.conformance.raft.member import drain_messages
+from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, compare_exactly
 
-_ME: Final = 1
+_SUBJECT_ID: Final = 1
 
 
-def judge_paper(case: Case) -> Outcome:
-    act = next((act for stimulus, act in _STIMULI.items() if stimulus in case), None) or _RULES[case["rule"]]
-    return compared("A", case["expect"], act(case))
+def check_paper(case: Case) -> CaseResult:
+    handler = next((handler for stimulus, handler in _STIMULI.items() if stimulus in case), None) or _RULES[case["rule"]]
+    return compare_exactly("A", case["expect"], handler(case))
 
 
 # -- members and clusters --------------------------------------------------------
 
 
-def build(given: Json, member: int = _ME) -> Raft:
+def build_member(given: Json, member: int = _SUBJECT_ID) -> Raft:
     """Create a member with the given log, term, vote and role. The voters are a list, a count, or only member 1."""
     voters = given.get("voters") or range(1, given.get("size", 1) + 1)
     log = Log.starting_at(Snapshot(0, 0, Membership()))
-    log.append(entries_in(given.get("log", [])))
+    log.append(decode_entries(given.get("log", [])))
     log.start_storing()
     log.stored_to(log.last_index, log.last_term)
     log.commit_to(given.get("commit", 0))
@@ -55,7 +55,7 @@ def _take_role(raft: Raft, role: str) -> None:
         raft.become_pre_candidate()
 
 
-class Cluster:
+class InstantCluster:
     """Members with instant storage and in-order delivery. Messages to absent members are dropped."""
 
     def __init__(self, members: dict[int, Raft]) -> None:
@@ -63,8 +63,8 @@ class Cluster:
 
     def settle(self) -> None:
         """Deliver messages until none is left."""
-        while mail := [message for raft in self.members.values() for message in sent_by(raft)]:
-            for message in mail:
+        while messages := [message for raft in self.members.values() for message in drain_messages(raft)]:
+            for message in messages:
                 if message.target in self.members:
                     self.members[message.target].step(message)
 
@@ -78,7 +78,7 @@ def _request(raft: Raft, request: Json) -> Message:
         term=request["term"],
         index=request.get("last_log_index" if vote else "prev_log_index", 0),
         log_term=request.get("last_log_term" if vote else "prev_log_term", 0),
-        entries=entries_in(request.get("entries", [])),
+        entries=decode_entries(request.get("entries", [])),
         commit=request["commit"] if "commit" in request else request.get("leader_commit", 0),
     )
 
@@ -87,39 +87,39 @@ def _request(raft: Raft, request: Json) -> Message:
 
 
 def _one_message(case: Case) -> Json:
-    raft = build(case["given"])
+    raft = build_member(case["given"])
     message = _request(raft, case["request"])
     if "handler called directly" in case["request"].get("note", ""):
-        (follower.accept_append if message.kind == "append" else follower.accept_heartbeat)(raft, message)
+        (follower.handle_append if message.kind == "append" else follower.handle_heartbeat)(raft, message)
     else:
         raft.step(message)
-    answers = sent_by(raft) if message.source else raft.replies
-    return {fact: _FACTS[fact](raft, answers) for fact in case["expect"]}
+    responses = drain_messages(raft) if message.source else raft.replies
+    return {fact: _FACTS[fact](raft, responses) for fact in case["expect"]}
 
 
-def _answer(answers: list[Message]) -> Message:
-    (answer,) = answers
-    return answer
+def _only_response(responses: list[Message]) -> Message:
+    (response,) = responses
+    return response
 
 
-def _to_apply(raft: Raft, answers: list[Message]) -> Any:
-    return entries_out(raft.log.to_apply(unstable=True))
+def _to_apply(raft: Raft, responses: list[Message]) -> Any:
+    return encode_entries(raft.log.to_apply(unstable=True))
 
 
 _FACTS: Final[dict[str, Callable[[Raft, list[Message]], Any]]] = {
     "granted": lambda raft, answers: any(not answer.reject for answer in answers),
     "success": lambda raft, answers: any(not answer.reject for answer in answers),
-    "index": lambda raft, answers: _answer(answers).index,
-    "hint_index": lambda raft, answers: _answer(answers).hint,
-    "hint_term": lambda raft, answers: _answer(answers).log_term,
+    "index": lambda raft, answers: _only_response(answers).index,
+    "hint_index": lambda raft, answers: _only_response(answers).hint,
+    "hint_term": lambda raft, answers: _only_response(answers).log_term,
     "role": lambda raft, answers: raft.role,
     "term": lambda raft, answers: raft.term,
     "lead": lambda raft, answers: number(raft.leader),
     "vote": lambda raft, answers: number(raft.vote),
     "commit": lambda raft, answers: raft.log.committed,
-    "log": lambda raft, answers: entries_out(raft.log.entries),
+    "log": lambda raft, answers: encode_entries(raft.log.entries),
     "last_index": lambda raft, answers: raft.log.last_index,
-    "newly_written": lambda raft, answers: entries_out(raft.log.unstored),
+    "newly_written": lambda raft, answers: encode_entries(raft.log.unstored),
     "to_apply": _to_apply,
 }
 
@@ -127,9 +127,9 @@ _FACTS: Final[dict[str, Callable[[Raft, list[Message]], Any]]] = {
 
 
 def _election_outcome(case: Case) -> Json:
-    raft = build(case["given"])
+    raft = build_member(case["given"])
     raft.campaign()
-    sent_by(raft)
+    drain_messages(raft)
     for voter, granted in case["votes"].items():
         raft.step(Message("vote_resp", name(int(voter)), raft.member_id, raft.term, reject=not granted))
     return {"role": raft.role, "term": raft.term}
@@ -139,15 +139,15 @@ def _election_with_dead_peers(case: Case) -> Json:
     given = case["given"]
     shape = {"size": given["size"], "pre_vote": given["pre_vote"]}
     alive = [member for member in range(1, given["size"] + 1) if member not in given["dead"]]
-    cluster = Cluster({m: build({**shape, "log": given["logs"].get(str(m), [])}, m) for m in alive})
-    subject = cluster.members[name(_ME)]
+    cluster = InstantCluster({m: build_member({**shape, "log": given["logs"].get(str(m), [])}, m) for m in alive})
+    subject = cluster.members[name(_SUBJECT_ID)]
     subject.campaign()
     cluster.settle()
     return {"role": subject.role, "term": subject.term}
 
 
 def _vote_request(case: Case) -> Json:
-    raft = build(case["given"])
+    raft = build_member(case["given"])
     while raft.role == "follower":
         raft.tick()
     return {
@@ -158,7 +158,7 @@ def _vote_request(case: Case) -> Json:
                 "last_log_index": message.index,
                 "last_log_term": message.log_term,
             }
-            for message in sent_by(raft)
+            for message in drain_messages(raft)
         ]
     }
 
@@ -166,12 +166,12 @@ def _vote_request(case: Case) -> Json:
 # -- replication -----------------------------------------------------------------
 
 
-def _elected(given: Json) -> Raft:
+def _new_leader(given: Json) -> Raft:
     """Create a newly elected leader that has appended its no-op entry and lost its outgoing messages."""
-    raft = build(given)
+    raft = build_member(given)
     raft.become_candidate()
     raft.become_leader()
-    sent_by(raft)
+    drain_messages(raft)
     return raft
 
 
@@ -181,35 +181,35 @@ def _acknowledge(raft: Raft, member: int, index: int) -> None:
 
 def _commit_on_majority(case: Case) -> Json:
     size = case["given"]["size"]
-    raft = _elected({"size": size})
+    raft = _new_leader({"size": size})
     for member in range(2, size + 1):
         _acknowledge(raft, member, raft.log.last_index)
     raft.propose("some data")
-    sent_by(raft)
+    drain_messages(raft)
     for member in case["acks"]:
         _acknowledge(raft, member, raft.log.last_index)
     return {"committed": raft.log.committed == raft.log.last_index}
 
 
 def _commit_includes_older_terms(case: Case) -> Json:
-    raft = _elected(case["given"])
+    raft = _new_leader(case["given"])
     raft.propose(None)
-    sent_by(raft)
+    drain_messages(raft)
     for member in case["given"]["voters"][1:]:
         _acknowledge(raft, member, raft.log.last_index)
-    return {"commit": raft.log.committed, "log": entries_out(raft.log.entries)}
+    return {"commit": raft.log.committed, "log": encode_entries(raft.log.entries)}
 
 
 def _no_direct_commit(case: Case) -> Json:
-    raft = _elected(case["given"])
+    raft = _new_leader(case["given"])
     raft.propose(None)
-    sent_by(raft)
+    drain_messages(raft)
     _acknowledge(raft, case["ack"]["from"], case["ack"]["index"])
     return {"commit": raft.log.committed}
 
 
 def _commit_rule(case: Case) -> Json:
-    raft = build({**case["given"], "role": "leader"})
+    raft = build_member({**case["given"], "role": "leader"})
     for member, match in enumerate(case["given"]["match"], 1):
         raft.tracker.progress[name(member)].match = match
     replication.maybe_commit(raft)
@@ -218,12 +218,12 @@ def _commit_rule(case: Case) -> Json:
 
 def _progress_update(case: Case) -> Json:
     given, response = case["given"], case["response"]
-    raft = _elected({**given, "term": given["term"] - 1})
+    raft = _new_leader({**given, "term": given["term"] - 1})
     index, reject = response["index"], not response["success"]
     raft.step(
         Message("append_resp", name(response["from"]), raft.member_id, raft.term, index, reject=reject, hint=index)
     )
-    sent = sent_by(raft)
+    sent = drain_messages(raft)
     progress = raft.tracker.progress[name(response["from"])]
     facts = {"match": progress.match, "next": progress.next, "messages": len(sent)}
     if sent and "prev_index" in case["expect"]:
@@ -233,8 +233,8 @@ def _progress_update(case: Case) -> Json:
 
 def _repairs_log(case: Case) -> Json:
     given, three = case["given"], {"voters": [1, 2, 3]}
-    leader, other = build({**given["leader"], **three}), build({**given["follower"], **three}, 2)
-    cluster = Cluster({1: leader, 2: other})
+    leader, other = build_member({**given["leader"], **three}), build_member({**given["follower"], **three}, 2)
+    cluster = InstantCluster({1: leader, 2: other})
     leader.campaign()
     cluster.settle()
     leader.step(Message("vote_resp", name(3), leader.member_id, leader.term))
@@ -242,22 +242,22 @@ def _repairs_log(case: Case) -> Json:
     leader.propose(None)
     cluster.settle()
     same = leader.log.entries == other.log.entries
-    return {"both_logs": entries_out(leader.log.entries) if same else "they differ"}
+    return {"both_logs": encode_entries(leader.log.entries) if same else "they differ"}
 
 
 def _fast_backtracking(case: Case) -> Json:
     given = case["given"]
-    leader = _elected({**given["leader"], "voters": [1, 2]})
-    other = build({**given["follower"], "voters": [1, 2]}, 2)
+    leader = _new_leader({**given["leader"], "voters": [1, 2]})
+    other = build_member({**given["follower"], "voters": [1, 2]}, 2)
     _compact(other.log, given["follower"].get("compacted_to", 0))
     replication.send_append(leader, other.member_id)
-    (probe,) = sent_by(leader)
+    (probe,) = drain_messages(leader)
     other.step(probe)
-    (refusal,) = sent_by(other)
-    leader.step(refusal)
-    (second,) = sent_by(leader)
+    (rejection,) = drain_messages(other)
+    leader.step(rejection)
+    (second,) = drain_messages(leader)
     return {
-        "reject_hint": {"term": refusal.log_term, "index": refusal.hint},
+        "reject_hint": {"term": rejection.log_term, "index": rejection.hint},
         "next_probe": {"term": second.log_term, "index": second.index},
     }
 
@@ -272,23 +272,23 @@ def _compact(log: Log, index: int) -> None:
 def _proposal_needs_quorum(case: Case) -> Json:
     given = case["given"]
     alive = [member for member in range(1, given["size"] + 1) if member not in given["dead"]]
-    cluster = Cluster({member: build({"size": given["size"]}, member) for member in alive})
-    subject = cluster.members[name(_ME)]
+    cluster = InstantCluster({member: build_member({"size": given["size"]}, member) for member in alive})
+    subject = cluster.members[name(_SUBJECT_ID)]
     subject.campaign()
     cluster.settle()
     subject.propose("some data")
     cluster.settle()
-    wanted = (Entry(1, 1), Entry(2, 1, "some data"))
-    return {"term": subject.term, "committed": subject.log.slice(1, subject.log.committed) == wanted}
+    expected = (Entry(1, 1), Entry(2, 1, "some data"))
+    return {"term": subject.term, "committed": subject.log.slice(1, subject.log.committed) == expected}
 
 
 def _replication(case: Case) -> Json:
     size = case["given"]["size"]
-    cluster = Cluster({member: build({"size": size}, member) for member in range(1, size + 1)})
+    cluster = InstantCluster({member: build_member({"size": size}, member) for member in range(1, size + 1)})
     for action in case["actions"]:
-        verb, member = action.split()
+        operation, member = action.split()
         subject = cluster.members[name(int(member))]
-        if verb == "campaign":
+        if operation == "campaign":
             subject.campaign()
         else:
             subject.propose("some data")

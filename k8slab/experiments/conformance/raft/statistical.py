@@ -10,21 +10,21 @@ from typing import Any, Final
 from k8slab.domain.raft import Raft, RaftConfig
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.raft.codec import Json, name
-from k8slab.experiments.conformance.raft.outcome import Case, Outcome
+from k8slab.experiments.conformance.raft.outcome import Case, CaseResult
 from k8slab.simulation.raft.elections import Elections, after_crash, split_share, split_votes, wide_area
 
 _SEED: Final = 7
 # Run this multiple of the requested trials, so that a tolerance bounds model error instead of sampling noise.
-_EFFORT: Final = 4
+_TRIAL_FACTOR: Final = 4
 # The default for a case that specifies neither trials nor rounds.
-_ROUNDS: Final = 1000
+_DEFAULT_ROUNDS: Final = 1000
 
 
-def judge_statistical(case: Case) -> Outcome:
-    return _judge_of(case)(case)
+def check_statistical(case: Case) -> CaseResult:
+    return _select_check(case)(case)
 
 
-def _judge_of(case: Case) -> Callable[[Case], Outcome]:
+def _select_check(case: Case) -> Callable[[Case], CaseResult]:
     """Select the check by the kind of the case, or by its fields if the kind is unknown."""
     kind = case["id"].split("/")[1]
     setup = case.get("setup", {})
@@ -41,40 +41,40 @@ def _judge_of(case: Case) -> Callable[[Case], Outcome]:
     raise InputError(f"case {case['id']!r}: no check for {kind!r}; known: {', '.join(_KINDS)}")
 
 
-def _outcome(actual: Any, found: list[str]) -> Outcome:
-    return Outcome(not found, "statistical", actual, found)
+def _outcome(actual: Any, mismatches: list[str]) -> CaseResult:
+    return CaseResult(not mismatches, "statistical", actual, mismatches)
 
 
 # -- comparison with expected values ---------------------------------------------
 
 
-def _near(what: str, wanted: float, seen: float, tolerance: float) -> list[str]:
-    if abs(seen - wanted) <= tolerance:
+def _near(label: str, expected: float, observed: float, tolerance: float) -> list[str]:
+    if abs(observed - expected) <= tolerance:
         return []
-    return [f"{what}: expected {wanted:g} within {tolerance:g}, got {seen:g}"]
+    return [f"{label}: expected {expected:g} within {tolerance:g}, got {observed:g}"]
 
 
-def _within(what: str, bounds: tuple[float | None, float | None], seen: float) -> list[str]:
+def _within(label: str, bounds: tuple[float | None, float | None], observed: float) -> list[str]:
     low, high = bounds
-    if (low is None or seen >= low) and (high is None or seen <= high):
+    if (low is None or observed >= low) and (high is None or observed <= high):
         return []
-    return [f"{what}: expected between {low} and {high}, got {seen:g}"]
+    return [f"{label}: expected between {low} and {high}, got {observed:g}"]
 
 
 def _tolerance(case: Case) -> float | None:
     return next((case[key] for key in ("tolerance", "tolerance_abs") if key in case), None)
 
 
-def _compare(what: str, case: Case, seen: float) -> Outcome:
+def _compare(label: str, case: Case, observed: float) -> CaseResult:
     """Compare with a value and its tolerance, an upper bound, or a bound stated in a sentence."""
-    wanted, tolerance = case["expect"], _tolerance(case)
-    if isinstance(wanted, str):
-        bound = _bound(wanted)
-        found = _within(what, bound, seen)
-        return _outcome(seen if found else wanted, found)
+    expected, tolerance = case["expect"], _tolerance(case)
+    if isinstance(expected, str):
+        bound = _bound(expected)
+        mismatches = _within(label, bound, observed)
+        return _outcome(observed if mismatches else expected, mismatches)
     if tolerance is None:
-        return _outcome(seen, _within(what, (None, wanted), seen))
-    return _outcome(seen, _near(what, wanted, seen, tolerance))
+        return _outcome(observed, _within(label, (None, expected), observed))
+    return _outcome(observed, _near(label, expected, observed, tolerance))
 
 
 def _bound(text: str) -> tuple[float | None, float | None]:
@@ -89,28 +89,28 @@ def _bound(text: str) -> tuple[float | None, float | None]:
 # -- election timeouts of the core -----------------------------------------------
 
 
-def _past_timeout(case: Case) -> Outcome:
+def _past_timeout(case: Case) -> CaseResult:
     """Check the probability that the election timeout has expired after a number of ticks."""
-    draws = _patience("follower", case["election_tick"], 3, case.get("trials", _ROUNDS))
+    draws = _draw_timeouts("follower", case["election_tick"], 3, case.get("trials", _DEFAULT_ROUNDS))
     return _compare("share", case, sum(case["elapsed"] >= draw for draw in draws) / len(draws))
 
 
-def _randomized(case: Case) -> Outcome:
+def _randomized(case: Case) -> CaseResult:
     """Check that every timeout in the allowed range occurs, and no other."""
     ticks = case["election_tick"]
-    seen = set(_patience(case["role"], ticks, _voters(case), case.get("rounds", _ROUNDS)))
-    missing = sorted(set(range(ticks, 2 * ticks)) - seen)
-    beyond = sorted(seen - set(range(ticks, 2 * ticks)))
-    found = [f"timeouts {missing} never occur"] if missing else []
-    found += [f"timeouts {beyond} are out of range"] if beyond else []
-    return _outcome(case["expect"] if not found else f"timeouts seen: {sorted(seen)}", found)
+    observed = set(_draw_timeouts(case["role"], ticks, _voters(case), case.get("rounds", _DEFAULT_ROUNDS)))
+    missing = sorted(set(range(ticks, 2 * ticks)) - observed)
+    out_of_range = sorted(observed - set(range(ticks, 2 * ticks)))
+    mismatches = [f"timeouts {missing} never occur"] if missing else []
+    mismatches += [f"timeouts {out_of_range} are out of range"] if out_of_range else []
+    return _outcome(case["expect"] if not mismatches else f"timeouts seen: {sorted(observed)}", mismatches)
 
 
-def _conflicts(case: Case) -> Outcome:
+def _conflicts(case: Case) -> CaseResult:
     """Check how often the two earliest timeouts expire at the same tick, which can split the vote."""
     voters, ticks = _voters(case), case.get("election_tick", 10)
-    rounds = int(case.get("rounds") or case.get("trials") or _ROUNDS)
-    draws = [_patience(case["role"], ticks, voters, rounds, member) for member in range(voters)]
+    rounds = int(case.get("rounds") or case.get("trials") or _DEFAULT_ROUNDS)
+    draws = [_draw_timeouts(case["role"], ticks, voters, rounds, member) for member in range(voters)]
     conflicts = sum(sorted(timeouts)[0] == sorted(timeouts)[1] for timeouts in zip(*draws, strict=True))
     return _compare("share of conflicts", case, conflicts / rounds)
 
@@ -121,7 +121,7 @@ def _voters(case: Case) -> int:
     return int(size) if not isinstance(size, list) else len(size)
 
 
-def _patience(role: str, election_ticks: int, voters: int, rounds: int, position: int = 0) -> list[int]:
+def _draw_timeouts(role: str, election_ticks: int, voters: int, rounds: int, position: int = 0) -> list[int]:
     """Return the election timeouts that a member draws when it enters a role repeatedly."""
     members = [name(member) for member in range(1, voters + 1)]
     raft = Raft(members[position], members, config=RaftConfig(election_ticks=election_ticks, seed=_SEED))
@@ -138,9 +138,9 @@ def _patience(role: str, election_ticks: int, voters: int, rounds: int, position
 # -- published figures -----------------------------------------------------------
 
 
-def _split(case: Case) -> Outcome:
+def _split(case: Case) -> CaseResult:
     setup = case["setup"]
-    trials = _EFFORT * case.get("trials", setup.get("trials", 20_000))
+    trials = _TRIAL_FACTOR * case.get("trials", setup.get("trials", 20_000))
     elections = split_votes(setup["cluster"], setup["failed"], _delays(setup["one_way"]), trials=trials, seed=_SEED)
     return _compare("share of split votes", case, split_share(elections))
 
@@ -158,23 +158,23 @@ def _delays(one_way: Any) -> tuple[float, float]:
 _QUANTILES: Final = {"p50": "p0.5", "p99": "p0.99", "p999": "p0.999", "p99.9": "p0.999", "mean": "mean"}
 
 
-def _paper(case: Case) -> Outcome:
+def _paper(case: Case) -> CaseResult:
     """Check the quantiles of the election time that have a tolerance or a range."""
-    elections = _play(case["setup"], _EFFORT * case["setup"].get("trials", _ROUNDS))
+    elections = _simulate(case["setup"], _TRIAL_FACTOR * case["setup"].get("trials", _DEFAULT_ROUNDS))
     actual = {key: _quantile(elections, key) for key in case["expect"]}
-    found: list[str] = []
-    for key, given in case.items():
-        what, _, short = key.partition("_")
-        if what not in ("tolerance", "range"):
+    mismatches: list[str] = []
+    for key, limit in case.items():
+        label, _, short = key.partition("_")
+        if label not in ("tolerance", "range"):
             continue
         quantile = _QUANTILES.get(short, short.replace("p", "p0.", 1))
-        seen = _quantile(elections, quantile)
-        if what == "range":
-            found += _within(short, tuple(given), seen)
+        observed = _quantile(elections, quantile)
+        if label == "range":
+            mismatches += _within(short, tuple(limit), observed)
         else:
-            wanted = case["expect"][quantile]
-            found += _near(short, wanted, seen, given * wanted)
-    return _outcome({key: value if isfinite(value) else None for key, value in actual.items()}, found)
+            expected = case["expect"][quantile]
+            mismatches += _near(short, expected, observed, limit * expected)
+    return _outcome({key: value if isfinite(value) else None for key, value in actual.items()}, mismatches)
 
 
 def _quantile(elections: Elections, key: str) -> float:
@@ -182,14 +182,14 @@ def _quantile(elections: Elections, key: str) -> float:
     return elections.mean if key == "mean" else elections.quantile(float(key[1:]))
 
 
-def _play(setup: Json, trials: int) -> Elections:
+def _simulate(setup: Json, trials: int) -> Elections:
     low, high = setup["election_timeout_ms"]
     if "one_way_ms" in setup:
         return wide_area(setup["failed"], same_logs=setup["logs"] == "identical", trials=trials, seed=_SEED)
     return after_crash((float(low), float(high)), trials=trials, seed=_SEED)
 
 
-_KINDS: Final[dict[str, Callable[[Case], Outcome]]] = {
+_KINDS: Final[dict[str, Callable[[Case], CaseResult]]] = {
     "past_timeout": _past_timeout,
     "randomized": _randomized,
     "nonconflict": _conflicts,

@@ -8,22 +8,22 @@ from typing import Any, Final
 
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.raft import cluster, components, member, paper, statistical
-from k8slab.experiments.conformance.raft.outcome import Outcome as Judged
+from k8slab.experiments.conformance.raft.outcome import CaseResult as Judged
 from k8slab.experiments.conformance.raft.outcome import Tier
 from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
 
-_JUDGES: Final[dict[str, Callable[[dict[str, Any]], Judged]]] = {
-    "quorum": components.judge_quorum,
-    "confchange": components.judge_confchange,
-    "log": components.judge_log,
-    "progress": components.judge_progress,
-    "paper": paper.judge_paper,
-    "transition": member.judge_transition,
-    "node": member.judge_node,
-    "network": member.judge_network,
-    "script": cluster.judge_script,
-    "schedule": cluster.judge_schedule,
-    "statistical": statistical.judge_statistical,
+_CHECKS: Final[dict[str, Callable[[dict[str, Any]], Judged]]] = {
+    "quorum": components.check_quorum_case,
+    "confchange": components.check_confchange,
+    "log": components.check_log,
+    "progress": components.check_progress,
+    "paper": paper.check_paper,
+    "transition": member.check_transition,
+    "node": member.check_node,
+    "network": member.check_network,
+    "script": cluster.check_script,
+    "schedule": cluster.check_schedule,
+    "statistical": statistical.check_statistical,
 }
 # What must match in each tier.
 _TIERS: Final[dict[Tier, str]] = {
@@ -52,16 +52,16 @@ class RaftSuite:
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
         """Yield the cases in these files. Raise `InputError`, with the location, for an invalid record."""
-        for where, given in records(paths):
-            category = str(given.get("id", "")).partition("/")[0]
-            if category not in _JUDGES:
-                known = ", ".join(_JUDGES)
-                raise InputError(f"{where}: id is {given.get('id')!r}; expected CATEGORY/NAME with one of {known}")
-            yield Case(category, given["id"], given, where)
+        for where, record in records(paths):
+            category = str(record.get("id", "")).partition("/")[0]
+            if category not in _CHECKS:
+                known = ", ".join(_CHECKS)
+                raise InputError(f"{where}: id is {record.get('id')!r}; expected CATEGORY/NAME with one of {known}")
+            yield Case(category, record["id"], record, where)
 
     def judge(self, case: Case) -> Outcome:
         """Run one case against the core."""
-        found = _JUDGES[case.category](dict(case.given))
-        told = tuple(Difference(text, "", "") for text in found.differences if not found.passed)
-        kind = (_TIERS[found.tier], "cases")
-        return Outcome(found.passed, found.actual, told, {kind: 1}, {kind: int(found.passed)})
+        result = _CHECKS[case.category](dict(case.given))
+        mismatches = tuple(Difference(text, "", "") for text in result.differences if not result.passed)
+        kind = (_TIERS[result.tier], "cases")
+        return Outcome(result.passed, result.actual, mismatches, {kind: 1}, {kind: int(result.passed)})
