@@ -243,7 +243,9 @@ class KubernetesOrchestrator:
         self.metrics = ReportedMetrics(self._state, self.clock) if self._state is not None else None
         self._loop = BackgroundLoop(self._run_due, INTERVAL_S, "k8slab-control")
         if admitted_pods is not None:
-            admitted_pods.admission = self._controllers.enable_admission(rules, priority_classes or {}, admitted_pods.limits_of)
+            admitted_pods.admission = self._controllers.enable_admission(
+                rules, priority_classes or {}, admitted_pods.limits_of
+            )
         if self.scheduler.policy.post_filter is not None and self._state is not None:
             self.scheduler.preemption = self._controllers.enable_preemption(self.scheduler.policy)
         if self._intents is None:
@@ -556,7 +558,9 @@ class KubernetesOrchestrator:
         assert state is not None, "controllers without a state"
         heartbeats = ReportedHeartbeats(state, self.nodes, self.health, detector, self._event_clock.now())
         period_ns = round(INTERVAL_S * SECOND_NS)
-        live.enable_health_controllers(self.pods, self.health, heartbeats, type(detector).__name__, probes, move_after, period_ns)
+        live.enable_health_controllers(
+            self.pods, self.health, heartbeats, type(detector).__name__, probes, move_after, period_ns
+        )
         self._heartbeats, self._healing = heartbeats, (detector, probes, move_after)
 
     def _restore_healing(self, healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None) -> None:

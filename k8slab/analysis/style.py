@@ -187,7 +187,9 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     """
     if handles is None:
         artists: list[Any] = [child for child in ax.get_children() if not isinstance(child, Axis)]
-        handles = [artist for artist in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")]
+        handles = [
+            artist for artist in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")
+        ]
     # The labels are set afterwards, because matplotlib omits those that start with an underscore.
     box = ax.legend(handles, [" "] * len(handles), title=title,
                     loc="upper left", bbox_to_anchor=(1.01, 1.0), borderaxespad=0.0,

@@ -53,7 +53,9 @@ def soak_command(
     result = soak_raft(schedules, seed=seed, workers=workers)
     console = Console()
     for violation in result.broken:
-        console.print(f"seed {violation.seed}: [bold]{escape(violation.rule)}[/bold]: {escape(violation.text)}", highlight=False)
+        console.print(
+            f"seed {violation.seed}: [bold]{escape(violation.rule)}[/bold]: {escape(violation.text)}", highlight=False
+        )
         for action in violation.shortest:
             console.print(f"  {escape(action)}", highlight=False)
     console.print(escape(str(result)), highlight=False, soft_wrap=True)

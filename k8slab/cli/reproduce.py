@@ -103,7 +103,9 @@ def reproduce_command(
     from k8slab.experiments.fgd.reproduce import reproduce_fgd
 
     if data is None:
-        print_message("no --data: using the embedded workload, which resembles the published trace but is not identical")
+        print_message(
+            "no --data: using the embedded workload, which resembles the published trace but is not identical"
+        )
     with result_folder(out, REPRODUCTION_FILES) as output:
         result = reproduce_fgd(
             data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers

@@ -640,7 +640,9 @@ def _shift_start_times(pods: Workload, now_ns: int) -> Workload:
     started = pods.started_ns != NOT_STARTED
     shift_ns = int(pods.started_ns[started].max()) + 1 - now_ns if started.any() else 0
     # Shift all pods equally, because preemption prefers the victims that started last.
-    return pods if shift_ns <= 0 else replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))
+    return (
+        pods if shift_ns <= 0 else replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))
+    )
 
 
 def _user_array(name: str, values: npt.ArrayLike, nodes: int) -> npt.NDArray[Any]:

@@ -28,8 +28,19 @@ from k8slab.units import Quantity, counted, memory_bytes
 from k8slab.validation import check_integer
 
 FIELDS: Final = 18
-_NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _REQUESTED_CPUS, _REQUESTED_KIB, _STATUS, _USER = 0, 1, 3, 4, 6, 7, 9, 10, 11
-_PARTIAL_STATUSES: Final = (2, 3, 4)  # statuses of a partial execution: to be continued, last and completed, last and failed
+_NUMBER, _SUBMIT, _RUN, _USED_CPUS, _USED_KIB, _REQUESTED_CPUS, _REQUESTED_KIB, _STATUS, _USER = (
+    0,
+    1,
+    3,
+    4,
+    6,
+    7,
+    9,
+    10,
+    11,
+)
+# statuses of a partial execution: to be continued, last and completed, last and failed
+_PARTIAL_STATUSES: Final = (2, 3, 4)
 
 
 def swf(path: str | PathLike[str], *, cores_per_pod: int = 16, memory_per_core: Quantity = "1Gi") -> Workload:

@@ -134,7 +134,8 @@ def parse_spread_constraint(value: object, path: str) -> SpreadConstraint:
     return SpreadConstraint(
         topology_key=expect_string(item.get("topologyKey"), f"{path}.topologyKey"),
         max_skew=expect_integer(item.get("maxSkew"), f"{path}.maxSkew", 1, 2**31 - 1),
-        hard=expect_choice(item.get("whenUnsatisfiable"), f"{path}.whenUnsatisfiable", _WHEN_UNSATISFIABLE) == "DoNotSchedule",
+        hard=expect_choice(item.get("whenUnsatisfiable"), f"{path}.whenUnsatisfiable", _WHEN_UNSATISFIABLE)
+        == "DoNotSchedule",
         selector=parse_selector(item.get("labelSelector"), f"{path}.labelSelector"),
         min_domains=1 if domains is None else expect_integer(domains, f"{path}.minDomains", 1, 2**31 - 1),
         honor_affinity=_honors(item, "nodeAffinityPolicy", path, "Honor"),

@@ -62,7 +62,9 @@ class Slicing:
 
     def profile_for(self, request: int) -> str:
         """Return the smallest profile that covers a request in milli-GPU, or "" if none does."""
-        sizes = {name: size for name, (size, _) in self.profiles.items() if size * MILLI_PER_GPU >= request * self.slots}
+        sizes = {
+            name: size for name, (size, _) in self.profiles.items() if size * MILLI_PER_GPU >= request * self.slots
+        }
         return min(sizes, key=lambda name: sizes[name], default="")
 
 

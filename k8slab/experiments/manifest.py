@@ -85,7 +85,10 @@ def policies(manifest: Mapping[str, Any], custom: Iterable[Policy] = ()) -> tupl
     Raises InputError if a policy with a custom plugin is missing from `custom`, or differs from the manifest.
     """
     custom_by_name = {policy.name: policy for policy in custom}
-    return tuple(custom_by_name.get(entry["name"]) or _rebuild_policy(entry) for entry in _check_custom_policies(manifest["policies"], custom_by_name))
+    return tuple(
+        custom_by_name.get(entry["name"]) or _rebuild_policy(entry)
+        for entry in _check_custom_policies(manifest["policies"], custom_by_name)
+    )
 
 
 def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> list[dict[str, Any]]:
@@ -96,7 +99,9 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
         actual, recorded = json_round_trip(policy.arguments()), _without(entry, "summary")
         if actual != recorded:
             changed = _changed_code(actual, recorded)
-            detail = f"the code of its plugin {changed!r} has changed" if changed else f"got {actual}, expected {recorded}"
+            detail = (
+                f"the code of its plugin {changed!r} has changed" if changed else f"got {actual}, expected {recorded}"
+            )
             raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
     return entries
 
@@ -104,9 +109,13 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
 def _changed_code(actual: Mapping[str, Any], recorded: Mapping[str, Any]) -> str | None:
     """Return the first plugin whose code differs, or None if the policies differ in any other way."""
     actual_plugins, recorded_plugins = _plugins(actual), _plugins(recorded)
-    if [_without(plugin, "code_sha256") for plugin in actual_plugins] != [_without(plugin, "code_sha256") for plugin in recorded_plugins]:
+    if [_without(plugin, "code_sha256") for plugin in actual_plugins] != [
+        _without(plugin, "code_sha256") for plugin in recorded_plugins
+    ]:
         return None
-    differing = [str(first["name"]) for first, second in zip(actual_plugins, recorded_plugins, strict=True) if first != second]
+    differing = [
+        str(first["name"]) for first, second in zip(actual_plugins, recorded_plugins, strict=True) if first != second
+    ]
     return differing[0] if differing and actual["ties"] == recorded["ties"] else None
 
 
@@ -121,7 +130,9 @@ def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
     from k8slab.policies.ties import check_ties
 
     if "profiles" in entry:
-        profiles = [replace(_rebuild_policy(profile), scheduler_name=profile["scheduler_name"]) for profile in entry["profiles"]]
+        profiles = [
+            replace(_rebuild_policy(profile), scheduler_name=profile["scheduler_name"]) for profile in entry["profiles"]
+        ]
         return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
     builtin = _builtin_plugins()
     custom = [name for name in _plugin_names(entry) if name not in builtin]
@@ -163,7 +174,9 @@ def _build_plugin(plugin: Mapping[str, Any], builtin: Mapping[str, Any]) -> Any:
         if "strategy" not in arguments:
             return _from_arguments(builtin[plugin["name"]], arguments)
         # NodeResourcesFit stores its strategy by name, with the strategy's arguments in the same entry.
-        strategy_arguments: dict[str, Any] = {key: arguments.pop(key) for key in ("resources", "shape") if key in arguments}
+        strategy_arguments: dict[str, Any] = {
+            key: arguments.pop(key) for key in ("resources", "shape") if key in arguments
+        }
         strategy = _from_arguments(builtin[arguments.pop("strategy")], strategy_arguments)
         return replace(_from_arguments(builtin[plugin["name"]], arguments), strategy=strategy)
     except (KeyError, TypeError, ValueError) as error:

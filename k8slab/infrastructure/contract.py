@@ -42,7 +42,11 @@ def check_pod_repository(make: Callable[[], PodRepositoryPort]) -> None:
     _check_pod_isolation(make())
     repo = make()
     _in_threads(lambda number: repo.save_pod(_pod(f"pod-{number}")))
-    _expect(len(repo.list_pods()), _THREADS * _SAVES_PER_THREAD, f"pods after {_THREADS} threads saved {_SAVES_PER_THREAD} each")
+    _expect(
+        len(repo.list_pods()),
+        _THREADS * _SAVES_PER_THREAD,
+        f"pods after {_THREADS} threads saved {_SAVES_PER_THREAD} each",
+    )
 
 
 def check_node_repository(make: Callable[[], NodeRepositoryPort]) -> None:
@@ -63,7 +67,11 @@ def check_node_repository(make: Callable[[], NodeRepositoryPort]) -> None:
     _check_node_isolation(make())
     repo = make()
     _in_threads(lambda number: repo.save_node(_node(f"node-{number}")))
-    _expect(len(repo.list_nodes()), _THREADS * _SAVES_PER_THREAD, f"nodes after {_THREADS} threads saved {_SAVES_PER_THREAD} each")
+    _expect(
+        len(repo.list_nodes()),
+        _THREADS * _SAVES_PER_THREAD,
+        f"nodes after {_THREADS} threads saved {_SAVES_PER_THREAD} each",
+    )
 
 
 # -- pods ----------------------------------------------------------------------
@@ -213,7 +221,9 @@ def _check_node_isolation(repo: NodeRepositoryPort) -> None:
         node.pods.append("changed")
         node.labels["changed"] = "yes"
         node.taints.append("changed")
-        _expect_same(repo.get_node("n"), _full_node(), f"get_node, after the object {context} was changed and not saved,")
+        _expect_same(
+            repo.get_node("n"), _full_node(), f"get_node, after the object {context} was changed and not saved,"
+        )
 
 
 # -- shared helpers --------------------------------------------------------------
@@ -243,7 +253,8 @@ def _in_threads(save: Callable[[int], None]) -> None:
             raised.append(error)
 
     threads = [
-        threading.Thread(target=run, args=(range(first, _THREADS * _SAVES_PER_THREAD, _THREADS),)) for first in range(_THREADS)
+        threading.Thread(target=run, args=(range(first, _THREADS * _SAVES_PER_THREAD, _THREADS),))
+        for first in range(_THREADS)
     ]
     for thread in threads:
         thread.start()

@@ -65,7 +65,9 @@ def _kube_default(resources: Weights = None) -> Policy:
         (plugins.BalancedAllocation(resources), 1),
         (plugins.ImageLocality(), 1),
     )
-    base = _with_default_filters("kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores)
+    base = _with_default_filters(
+        "kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores
+    )
     return replace(base, post_filter=DefaultPreemption())
 
 
@@ -127,7 +129,10 @@ def _gpu_factory(name: str, summary: str, *scores: plugins.GpuScore) -> Callable
 
             shape_counts = counted_shapes(typical)
         devices = plugins.GpuDevices.for_score(
-            next(iter(scores), None), typical=shape_counts, largest_cpu_milli=largest_cpu_milli, largest_gpus=largest_gpus
+            next(iter(scores), None),
+            typical=shape_counts,
+            largest_cpu_milli=largest_cpu_milli,
+            largest_gpus=largest_gpus,
         )
         weighted = tuple((score, 1.0) for score in scores)
         return Policy(name, summary, (*FILTERS, devices), weighted, "lowest" if scores else "random")
@@ -138,7 +143,9 @@ def _gpu_factory(name: str, summary: str, *scores: plugins.GpuScore) -> Callable
 # From the study "Beware of Fragmentation". These policies are meaningless on clusters without GPUs, so `policy_names`
 # omits them.
 _BUILT_IN_GPU: Final[dict[str, Callable[..., Policy]]] = {
-    "fgd": _gpu_factory("fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()),
+    "fgd": _gpu_factory(
+        "fgd", "Fragmentation gradient descent: least GPU fragmentation.", plugins.FragmentationGradient()
+    ),
     "fgd-best-fit": _gpu_factory(
         "fgd-best-fit", "Least remaining CPU and GPU, normalized by the largest node.", plugins.GpuBestFit()
     ),

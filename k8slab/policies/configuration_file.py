@@ -26,7 +26,9 @@ def read_configuration(source: Source) -> Mapping[str, Any]:
     ]
     if len(found) > 1:
         locations = "; ".join(location for location, _ in found[:5])
-        raise InputError(f"{origin}: found {len(found)} objects of kind {KIND} ({locations}). Put each in its own file.")
+        raise InputError(
+            f"{origin}: found {len(found)} objects of kind {KIND} ({locations}). Put each in its own file."
+        )
     if found:
         return expect_mapping(found[0][1], origin)
     if len(documents) == 1 and not _kind(documents[0]):

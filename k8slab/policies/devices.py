@@ -52,12 +52,16 @@ class DeviceTable(GpuAllocation):
         self._shape_of: dict[PodSet, Ints] = {}
         for pod_set in pod_sets:
             shapes, rows = distinct_shapes(pod_set.pods)
-            self._shape_of[pod_set] = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)[rows]
+            self._shape_of[pod_set] = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)[
+                rows
+            ]
         models = self._models()
         model_names = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
         self.shapes = to_kernel_shapes(self.shape_names, model_names)
-        configured = plugin.typical and [((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical]
+        configured = plugin.typical and [
+            ((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical
+        ]
         counts = configured or count_pods_by_shape(self.shape_names, self.incoming_shapes)
         self.typical = build_typical(most_frequent(counts), sum(pods for _, pods in counts), model_names)
         self._rule = _RULES[plugin.choice]
@@ -95,12 +99,18 @@ class DeviceTable(GpuAllocation):
         limits = []
         for amounts, configured, unit in (
             (columns.allocatable[self._cpu], plugin.largest_cpu_milli, "mCPU"),
-            (self.nodes.devices * MILLI_PER_GPU, plugin.largest_gpus and plugin.largest_gpus * MILLI_PER_GPU, "milli-GPU"),
+            (
+                self.nodes.devices * MILLI_PER_GPU,
+                plugin.largest_gpus and plugin.largest_gpus * MILLI_PER_GPU,
+                "milli-GPU",
+            ),
         ):
             maximum = int(amounts.max(initial=1))
             if configured is not None and configured < maximum:
                 name = columns.names[int(np.argmax(amounts))]
-                raise InputError(f"node {name!r} has {maximum:,} {unit}; the policy's largest node has only {configured:,}")
+                raise InputError(
+                    f"node {name!r} has {maximum:,} {unit}; the policy's largest node has only {configured:,}"
+                )
             limits.append(max(maximum, 1) if configured is None else configured)
         return LargestNode(*limits)
 

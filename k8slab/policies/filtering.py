@@ -102,7 +102,9 @@ def filter_node(filters: Sequence[Filter], active: Sequence[int], decision: Deci
 def _first_rejections(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:
     decision = replace(decision)  # a copy drops the totals that were cached before the node changed
     for index in active:
-        node_rejections = tuple((index, rejection) for rejection in filters[index].refuse(decision) if rejection.nodes[0])
+        node_rejections = tuple(
+            (index, rejection) for rejection in filters[index].refuse(decision) if rejection.nodes[0]
+        )
         if node_rejections:
             return node_rejections
     return ()
@@ -114,8 +116,12 @@ def _with_nominated(
     """Return the rejections, with one node evaluated again with its nominated pods added."""
     node_rejections = filter_node(filters, active, decision.only(node_row), node_row)
     this_node = np.arange(len(decision.nodes)) == node_row
-    elsewhere = tuple((index, replace(rejection, nodes=rejection.nodes & ~this_node)) for index, rejection in rejections)
-    only_here = tuple((index, replace(rejection, nodes=this_node, final=_is_final(rejection))) for index, rejection in node_rejections)
+    elsewhere = tuple(
+        (index, replace(rejection, nodes=rejection.nodes & ~this_node)) for index, rejection in rejections
+    )
+    only_here = tuple(
+        (index, replace(rejection, nodes=this_node, final=_is_final(rejection))) for index, rejection in node_rejections
+    )
     return (*elsewhere, *only_here)
 
 

@@ -69,7 +69,9 @@ class GpuAllocation:
         for pod_set in (snapshot.incoming, snapshot.bound, snapshot.nominated):
             count = len(pod_set.pods)
             amounts, slots = np.zeros((2, count, self.free.shape[1]), dtype=np.int64)
-            self.pods[pod_set] = PodDevices(device_requests(names, pod_set.pods.requests), np.full(count, -1), amounts, slots)
+            self.pods[pod_set] = PodDevices(
+                device_requests(names, pod_set.pods.requests), np.full(count, -1), amounts, slots
+            )
         self.incoming = self.pods[snapshot.incoming]
         self._load_bound()
 
@@ -104,7 +106,9 @@ class GpuAllocation:
         if self.slicing and self.requests_gpu(pod):
             for index, node in enumerate(np.arange(len(self.size))[rows].tolist()):
                 if node in self.slicing:
-                    fits[index] = self._slice(self._snapshot.incoming, pod, node, int(self.incoming.request[pod]))[1] > 0
+                    fits[index] = (
+                        self._slice(self._snapshot.incoming, pod, node, int(self.incoming.request[pod]))[1] > 0
+                    )
         return fits
 
     def max_request(self, pod: int) -> Ints:
@@ -181,7 +185,9 @@ class GpuAllocation:
         return amounts, slots
 
     def _slice(self, pod_set: PodSet, pod: int, node: int, request: int) -> tuple[int, int]:
-        return allocate_slice(self.slicing[node], self.slots[node], self.capacity[node], _profile(pod_set, pod), request)
+        return allocate_slice(
+            self.slicing[node], self.slots[node], self.capacity[node], _profile(pod_set, pod), request
+        )
 
 
 def free_devices(nodes: NodeColumns, rows: slice | Ints = slice(None)) -> tuple[Ints, Ints]:

@@ -33,7 +33,12 @@ def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
     >>> shape_of(4000, 460, "T4||P100"), shape_of(4000, 2000, None), shape_of(4000, 0, "T4")
     ((4000, 460, 1, 'T4|P100'), (4000, 1000, 2, ''), (4000, 0, 0, ''))
     """
-    return cpu, min(milli, MILLI_PER_GPU), -(-milli // MILLI_PER_GPU), "|".join(accepted_models(spec or "")) if milli else ""
+    return (
+        cpu,
+        min(milli, MILLI_PER_GPU),
+        -(-milli // MILLI_PER_GPU),
+        "|".join(accepted_models(spec or "")) if milli else "",
+    )
 
 
 def to_kernel_shapes(shapes: Sequence[Shape], models: Sequence[str]) -> PodShapes:

@@ -482,7 +482,11 @@ class Policy:
         nominated = snapshot.nominated_node(pod)
         use_nominated = nominated >= 0 and bool(code[nominated] == SUCCESS)
         # A feasible nominated node is used without a search, even if other nodes would score higher.
-        search = (None, snapshot.search_start) if use_nominated else self._sample_nodes(snapshot, filtered, code == SUCCESS, bool(gate))
+        search = (
+            (None, snapshot.search_start)
+            if use_nominated
+            else self._sample_nodes(snapshot, filtered, code == SUCCESS, bool(gate))
+        )
         visited, next_start = search
         feasible = (code == SUCCESS) if visited is None else (code == SUCCESS) & visited
         decision = decision.among(feasible)
@@ -518,7 +522,9 @@ class Policy:
             promised=use_nominated,
         )
 
-    def _sample_nodes(self, snapshot: SchedulingSnapshot, filtered: FilterResult, feasible: Mask, gated: bool) -> tuple[Mask | None, int]:
+    def _sample_nodes(
+        self, snapshot: SchedulingSnapshot, filtered: FilterResult, feasible: Mask, gated: bool
+    ) -> tuple[Mask | None, int]:
         """Return the nodes that the search visits, bool[N] or None for all, and the start of the next search."""
         rejected = filtered.prefilter is not None and filtered.prefilter.reason
         if self.sampling is None or gated or rejected:

@@ -183,7 +183,9 @@ class DefaultPreemption:
                 break
         if not candidates:
             return Preemption(
-                STATUS[UNSCHEDULABLE], f"preemption: {_no_candidates_message(judged, failures)}", refused=failures or None
+                STATUS[UNSCHEDULABLE],
+                f"preemption: {_no_candidates_message(judged, failures)}",
+                refused=failures or None,
             )
         min_cost = min(candidate.costs() for candidate in candidates.values())
         ties = tuple(sorted(row for row, candidate in candidates.items() if candidate.costs() == min_cost))
@@ -224,7 +226,9 @@ class _DryRun:
 
     def run(self) -> Candidate | NoCandidate:
         """Remove all lower-priority pods, then reprieve those that can stay."""
-        lower = [resident for resident in self._snapshot.residents(self._node_row) if resident.priority < self._priority]
+        lower = [
+            resident for resident in self._snapshot.residents(self._node_row) if resident.priority < self._priority
+        ]
         if not lower:
             return NoCandidate(STATUS[UNRESOLVABLE], "", ("No preemption victims found for incoming pod",))
         lower.sort(key=_importance)
@@ -253,7 +257,9 @@ class _DryRun:
             return None
         final = any(np.asarray(rejection.final).any() for _, rejection in rejections)
         reasons = tuple(rejection.reason for _, rejection in rejections)
-        return NoCandidate(STATUS[UNRESOLVABLE if final else UNSCHEDULABLE], self._filters[rejections[0][0]].name, reasons)
+        return NoCandidate(
+            STATUS[UNRESOLVABLE if final else UNSCHEDULABLE], self._filters[rejections[0][0]].name, reasons
+        )
 
 
 def _importance(resident: ResidentPod) -> tuple[int, int]:

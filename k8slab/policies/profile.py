@@ -176,7 +176,9 @@ def _policy(document: Object, profile_doc: Object, path: str, name: str | None) 
         name=name or scheduler_name,
         summary=f"The profile {scheduler_name} of a KubeSchedulerConfiguration.",
         filters=tuple(instances[plugin] for plugin in enabled.at("filter") if plugin in instances),
-        scores=tuple((instances[plugin], enabled.weight(plugin)) for plugin in enabled.at("score") if plugin in instances),
+        scores=tuple(
+            (instances[plugin], enabled.weight(plugin)) for plugin in enabled.at("score") if plugin in instances
+        ),
         ties="random",
         post_filter=instances["DefaultPreemption"] if "DefaultPreemption" in enabled.at("postFilter") else None,
         sampling=Sampling(percentage) if 0 < percentage < 100 else None,
@@ -419,7 +421,12 @@ def _shape(raw: object, path: str) -> tuple[tuple[int, int], ...]:
         minimum = points[-1][0] + 1 if points else 0
         # Go omits zero values from JSON.
         x, y = (item.get(key, 0) for key in ("utilization", "score"))
-        points.append((expect_integer(x, f"{item_path}.utilization", minimum, 100), expect_integer(y, f"{item_path}.score", 0, 10)))
+        points.append(
+            (
+                expect_integer(x, f"{item_path}.utilization", minimum, 100),
+                expect_integer(y, f"{item_path}.score", 0, 10),
+            )
+        )
     if not points:
         reject_field(f"{path}.shape", content.get("shape"), "at least one point")
     return tuple(points)
@@ -440,14 +447,18 @@ def _spread(args: Object, path: str) -> dict[str, Any]:
     pairs = [(constraint.topology_key, constraint.hard) for constraint in constraints]
     for number, pair in enumerate(pairs):
         if pair in pairs[:number]:
-            reject_field(f"{path}.defaultConstraints[{number}]", pair[0], "each topologyKey once for each whenUnsatisfiable")
+            reject_field(
+                f"{path}.defaultConstraints[{number}]", pair[0], "each topologyKey once for each whenUnsatisfiable"
+            )
     return {"defaults": None if kind == "System" else tuple(constraints)}
 
 
 def _default_constraint(item: Object, path: str) -> SpreadConstraint:
     check_known_keys(item, path, _CONSTRAINT)
     if item.get("labelSelector") is not None:
-        reject_field(f"{path}.labelSelector", item["labelSelector"], "none: it is derived from the pod's services and owner")
+        reject_field(
+            f"{path}.labelSelector", item["labelSelector"], "none: it is derived from the pod's services and owner"
+        )
     return parse_spread_constraint(item, path)
 
 
@@ -461,7 +472,9 @@ def _inter_pod_affinity(args: Object, path: str) -> dict[str, Any]:
 
 def _preemption(args: Object, path: str) -> dict[str, Any]:
     percent = expect_integer(args.get("minCandidateNodesPercentage", 10), f"{path}.minCandidateNodesPercentage", 0, 100)
-    absolute = expect_integer(args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, _INT32_MAX)
+    absolute = expect_integer(
+        args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, _INT32_MAX
+    )
     if percent == absolute == 0:
         reject_field(path, dict(args), "minCandidateNodesPercentage or minCandidateNodesAbsolute above 0")
     return {"candidate_percent": percent, "candidates": absolute}

@@ -78,7 +78,9 @@ class RoutedPolicy(Policy):
 
     def for_scheduler(self, name: str | None) -> Policy:
         """Return the profile that places pods whose schedulerName is `name`."""
-        return next((profile for profile in self.routes if profile.scheduler_name == (name or DEFAULT_NAME)), self.routes[0])
+        return next(
+            (profile for profile in self.routes if profile.scheduler_name == (name or DEFAULT_NAME)), self.routes[0]
+        )
 
     def profile_indices(self, pods: PodColumns) -> Ints:
         names = _scheduler_column(pods)
@@ -98,7 +100,9 @@ class RoutedPolicy(Policy):
         return self if self.sampling is None else self.map_profiles(lambda profile: profile.for_nodes(nodes))
 
     def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
-        plugins = [item for profile in self.routes for item in (*profile.filters, *(score for score, _ in profile.scores))]
+        plugins = [
+            item for profile in self.routes for item in (*profile.filters, *(score for score, _ in profile.scores))
+        ]
         return SchedulingSnapshot(nodes, pods, plugins)
 
     def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
@@ -126,7 +130,9 @@ class RoutedPolicy(Policy):
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
         # If no profile has the plugin, the first one raises UnknownName.
-        users = [profile for profile in self.routes if any(score.name == plugin for score, _ in profile.scores)] or self.routes
+        users = [
+            profile for profile in self.routes if any(score.name == plugin for score, _ in profile.scores)
+        ] or self.routes
         return self.map_profiles(lambda profile: profile.with_weight(plugin, weight) if profile in users else profile)
 
     def without(self, plugin: str) -> Policy:

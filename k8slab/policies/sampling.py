@@ -95,4 +95,6 @@ def node_order(nodes: NodeColumns) -> Ints:
 
 def _values(nodes: NodeColumns, keys: tuple[str, str]) -> list[str]:
     first, second = ((nodes.labels.get(key) or Codes.none(len(nodes))).to_array() for key in keys)
-    return [(fallback if preferred is None else preferred) or "" for preferred, fallback in zip(first, second, strict=True)]
+    return [
+        (fallback if preferred is None else preferred) or "" for preferred, fallback in zip(first, second, strict=True)
+    ]

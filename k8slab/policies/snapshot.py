@@ -383,7 +383,9 @@ class SchedulingSnapshot:
 
     def conflicting(self, spec: PodSpec) -> Ints:
         """Return the rows of `ports` that conflict with the host ports of a spec."""
-        rows = [row for port, row in self._port_rows.items() if any(port.conflicts(requested) for requested in spec.ports)]
+        rows = [
+            row for port, row in self._port_rows.items() if any(port.conflicts(requested) for requested in spec.ports)
+        ]
         return np.array(rows, dtype=np.int64)
 
     def port_rows(self, spec: PodSpec) -> Ints:
@@ -508,11 +510,15 @@ class SchedulingSnapshot:
             return
         class_id = int(pod_set.selector_class[pod])
         if class_id not in self._counters_by_class:
-            self._counters_by_class[class_id] = [c for c in self._counters.values() if c.gain[class_id] or c.trial_gain[class_id]]
+            self._counters_by_class[class_id] = [
+                c for c in self._counters.values() if c.gain[class_id] or c.trial_gain[class_id]
+            ]
         for counter in self._counters_by_class[class_id]:
             domain = counter.domain[node_row]
             if domain >= 0:
-                counter.amounts[domain] += sign * (counter.gain[class_id] if permanent else counter.trial_gain[class_id])
+                counter.amounts[domain] += sign * (
+                    counter.gain[class_id] if permanent else counter.trial_gain[class_id]
+                )
 
 
 class NodeTrial:

@@ -23,7 +23,9 @@ from k8slab.policies.policy import Policy
 def filters_only(policy: Policy, *, scoring: bool) -> Policy:
     """Return the policy for autoscaler trials: no preemption or sampling, and scores only if `scoring`."""
     return policy.map_profiles(
-        lambda profile: replace(profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest")
+        lambda profile: replace(
+            profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest"
+        )
     )
 
 
@@ -98,7 +100,9 @@ class _Packing:
     def _was_skewed(self, node: int) -> bool:
         """Return whether the node rejected the latest pod because of topology spread, not capacity."""
         first = int(self._evaluation.refused_by[node])
-        return any(index == first and item.reason == SKEWED and item.nodes[node] for index, item in self._evaluation.refusals)
+        return any(
+            index == first and item.reason == SKEWED and item.nodes[node] for index, item in self._evaluation.refusals
+        )
 
     def _place(self, pod: int, candidates: slice) -> bool:
         """Place a pod on the best feasible node among these rows, and return whether there is one."""

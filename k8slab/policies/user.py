@@ -307,7 +307,10 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
         if not known:
             examples = [*_COMMON_INPUTS, *(f"free_{column_of(resource)}" for resource in ("cpu", "memory"))]
             raise UnknownName(
-                f"input of plugin {plugin_name!r}", parameter, [*declared, *examples], "Declare others in the decorator."
+                f"input of plugin {plugin_name!r}",
+                parameter,
+                [*declared, *examples],
+                "Declare others in the decorator.",
             )
     return UserPlugin(plugin_name, function, parameters, dict(declared))
 

@@ -115,7 +115,9 @@ class ClusterState(NodeMutations, PodMutations):
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )
-            self.journal.append_many(entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, _JOURNAL_VALUES.take(verbs))
+            self.journal.append_many(
+                entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, _JOURNAL_VALUES.take(verbs)
+            )
 
     def compact(self) -> None:
         """Drop removed pods, unused label values and the journal.

@@ -108,7 +108,11 @@ class DeviceLedger:
         requested = device_requests(self._names, requests)
         if not requested.any() or not self._capacity.width:
             return None
-        assigned = None if explicit is None else self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
+        assigned = (
+            None
+            if explicit is None
+            else self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
+        )
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.

@@ -33,7 +33,9 @@ def check_invariants(state: StateColumns) -> None:
         missed = np.setdiff1d(np.flatnonzero(state.pod_node >= 0), state.ever_bound())
         assert not len(missed), f"pod row {missed[:1]} is bound but missing from the index of bound pods"
         stale_nominations = (state.pod_nominated >= 0) & (~state.pod_alive | (state.pod_node >= 0))
-        assert not stale_nominations.any(), f"pod row {np.argmax(stale_nominations)} is not pending but has a nominated node"
+        assert not stale_nominations.any(), (
+            f"pod row {np.argmax(stale_nominations)} is not pending but has a nominated node"
+        )
         assert (state.allocatable >= 0).all(), "a node has a negative amount allocatable"
         assert (state.foreign >= 0).all(), "a node has negative unattributed usage"
         assert (state.pod_request >= 0).all(), "a pod requests a negative amount"

@@ -70,7 +70,9 @@ class NodeMutations(StateQueries):
             names = names if isinstance(names, Names) else Names(names)
             count = len(names)
             amounts = as_amounts(allocatable, (len(self.schema), count), "allocatable of nodes")
-            unattributed = None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
+            unattributed = (
+                None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
+            )
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
             check_lengths(count, {"taints": taints, "images": images, **(labels or {})})
             check_unique_names("node", names, self._node_names, self.node_alive)
@@ -106,7 +108,9 @@ class NodeMutations(StateQueries):
             self._alive_nodes(node_row)
             bound_count = len(self.pods_on(node_row))
             if bound_count:
-                raise StateConflict(f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(bound_count, 'pod')}")
+                raise StateConflict(
+                    f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(bound_count, 'pod')}"
+                )
             self.node_alive[node_row] = False
             self._log("NODE_REMOVED", node_rows=node_row)
 

@@ -202,7 +202,9 @@ class PodMutations(ResourceAccounting):
         with self.lock:
             pods = self._alive_pods(pod_rows)
             for pod in pods[self.pod_node[pods] < 0][:1].tolist():
-                raise StateConflict(f"cannot unbind pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound")
+                raise StateConflict(
+                    f"cannot unbind pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound"
+                )
             if len(pods):
                 self._log("UNBOUND", pod_rows=pods, node_rows=self._release(pods))
                 self.pod_phase[pods] = PENDING

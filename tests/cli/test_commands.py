@@ -192,7 +192,9 @@ def test_pods_that_fit_nowhere_are_a_result_and_an_error(command: list[str], inp
 
 def test_an_unwritable_folder_is_found_before_the_work(inputs, tmp_path, monkeypatch):
     (tmp_path / "file").write_text("mine")
-    monkeypatch.setattr(import_module("k8slab.experiments.scheduling.compare"), "compare", lambda *_, **__: pytest.fail("ran"))
+    monkeypatch.setattr(
+        import_module("k8slab.experiments.scheduling.compare"), "compare", lambda *_, **__: pytest.fail("ran")
+    )
     arguments = ["compare", *inputs, "--out", str(tmp_path / "file")]
     fails(*arguments, message="cannot write into the folder")
     assert (tmp_path / "file").read_text() == "mine"

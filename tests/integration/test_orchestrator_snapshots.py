@@ -195,8 +195,8 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
     assert parts["records"].keys() == {"pods", "nodes", "claims", "stranded"}
     # Who asks whom, or what is read off the state by whoever comes to lead; no VPA sizes workloads live.
     assert vars(live.workloads).keys() - parts["workloads"].keys() == {
-        "_state", "_sink", "_intents", "_requeue_ns", "_on_create", "_dirty", "_members", "_removed", "_rejections", "_retry_ns",
-        "_seen", "_failure_streaks", "_request_overrides", "daemon_filter",
+        "_state", "_sink", "_intents", "_requeue_ns", "_on_create", "_dirty", "_members", "_removed", "_rejections",
+        "_retry_ns", "_seen", "_failure_streaks", "_request_overrides", "daemon_filter",
     }  # fmt: skip
 
 

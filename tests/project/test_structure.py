@@ -18,7 +18,16 @@ FEATURES = {
     "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
     "pod_autoscaling": {"admission", "disruption", "node_autoscaling", "runtime", "workloads"},
     "raft": {"runtime", "workloads"},
-    "runtime": {"admission", "disruption", "health", "node_autoscaling", "pod_autoscaling", "raft", "scheduling", "workloads"},
+    "runtime": {
+        "admission",
+        "disruption",
+        "health",
+        "node_autoscaling",
+        "pod_autoscaling",
+        "raft",
+        "scheduling",
+        "workloads",
+    },
     "scheduling": {"disruption", "node_autoscaling", "runtime"},
     "workloads": {"admission", "node_autoscaling", "pod_autoscaling", "runtime", "scheduling"},
 }

@@ -23,7 +23,8 @@ class Mutant(NamedTuple):
 MUTANTS = [
     Mutant("the last of equals", "group_placement", "lowest = min(lowest, descend(", "lowest = max(0, descend("),
     Mutant("a cell's nodes are left out of the choice", "group_placement", "if in_cell else 0):", "if False else 0):"),
-    Mutant("each marked node is barred", "group_counts", "if _is_barred(node, kin, marks, load, relations):", "if True:"),
+    Mutant("each marked node is barred", "group_counts", "if _is_barred(node, kin, marks, load, relations):",
+        "if True:"),
     Mutant("a mark isn't carried up", "group_counts", "if carried and fitted:", "if False:"),
     Mutant("a marked node still counts", "group_counts", "forest.fits[group, c] -= np.int32(fitted)", "pass"),
     Mutant("the lowest amount stays", "group_counts", "if marks.counters[counter, LOWEST_AT] == 0:", "if False:"),

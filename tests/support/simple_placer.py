@@ -56,7 +56,9 @@ class MostFreePlayer(MostFree):
         super().__init__(policy, state, seed)
         self.played = 0
 
-    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
+    def fast_forward(
+        self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
+    ) -> FastForwardResult | None:
         if templates or interval.scans.period_ns or len(interval.scans.batches.times):
             return None
         life = _Life(self, interval)
@@ -71,8 +73,8 @@ class MostFreePlayer(MostFree):
         told = [np.array(column, dtype=np.int64) for column in zip(*life.told, strict=True)] or [np.zeros(0, int)] * 4
         refused = np.array(life.refused, dtype=np.int64).reshape(-1, 2)
         return FastForwardResult(
-            EventBuffer(told[0], told[1].astype(np.int8), told[2], told[3]), before_ns, np.array(life.line, dtype=np.int64),
-            life.sequence, life.tried, refused[:, 0], refused[:, 1],
+            EventBuffer(told[0], told[1].astype(np.int8), told[2], told[3]), before_ns,
+            np.array(life.line, dtype=np.int64), life.sequence, life.tried, refused[:, 0], refused[:, 1],
         )  # fmt: skip
 
     def mark_synced(self) -> None:
@@ -83,7 +85,8 @@ class _Life:
     def __init__(self, player: MostFreePlayer, course: FastForwardInput) -> None:
         self._decide, self._requests = player._decide, player._state.pod_request
         self._course, self._free = course, player._free()
-        self._ends = list(zip(course.completions.at_ns.tolist(), course.completions.row.tolist(), course.completions.node.tolist(),
+        self._ends = list(zip(course.completions.at_ns.tolist(), course.completions.row.tolist(),
+            course.completions.node.tolist(),
                               strict=True))  # fmt: skip
         self._come = list(enumerate(course.at_ns.tolist()))
         self.line, self.sequence, self.tried, self.bound = course.queue.tolist(), course.sequence, 0, 0
@@ -96,7 +99,11 @@ class _Life:
     def late_ns(self) -> int:
         rules = self._course.rules
         since = min((int(self._course.pods.since_ns[k]) for k in self.line), default=None)
-        return NEVER if since is None else ((since + rules.flush_after_ns) // rules.flush_period_ns + 1) * rules.flush_period_ns
+        return (
+            NEVER
+            if since is None
+            else ((since + rules.flush_after_ns) // rules.flush_period_ns + 1) * rules.flush_period_ns
+        )
 
     def step(self, now_ns: int) -> bool:
         """Live through an instant; False, and nothing done, if something else would follow."""

@@ -19,6 +19,7 @@ def kept(snapshot: SchedulingSnapshot, *, ports: bool = True) -> Json:
         "promised": {node: list(rows) for node, rows in snapshot._nominees_by_node.items() if rows},
         "ports": {port: snapshot.ports[row].tolist() for port, row in snapshot._port_rows.items()} if ports else {},
         "guests": [
-            [guest.name.removesuffix("-bound") for guest in snapshot.residents(row)] for row in range(len(snapshot.nodes))
+            [guest.name.removesuffix("-bound") for guest in snapshot.residents(row)]
+            for row in range(len(snapshot.nodes))
         ],
     }

@@ -71,7 +71,8 @@ def gpu_curves(placement: Placement) -> pd.DataFrame:
             "arrived_percent": 100.0 * np.cumsum(table.requested_milli[placement.arrival]) / capacity,
             "allocated_percent": 100.0 * (capacity - idle) / capacity,
             "fragmented_percent": 100.0 * fragmented / capacity,
-            "fragmented_of_idle_percent": 100.0 * np.divide(fragmented, idle, out=np.zeros_like(fragmented), where=idle > 0),
+            "fragmented_of_idle_percent": 100.0
+            * np.divide(fragmented, idle, out=np.zeros_like(fragmented), where=idle > 0),
         }
     )
 

@@ -66,10 +66,14 @@ def figures(results: pd.DataFrame, curves: pd.DataFrame, failures: pd.DataFrame)
             Figure("fig9c", "Figure 9(c)", functools.partial(failed_pods, failed, runs), 3.6),
         ]
     for name, (prefix, pod_type, x_label, divisor) in _BARS.items():
-        shares = {trace: _share(trace, prefix, divisor) for trace in results["trace"].unique() if _has_prefix(trace, prefix)}
+        shares = {
+            trace: _share(trace, prefix, divisor) for trace in results["trace"].unique() if _has_prefix(trace, prefix)
+        }
         if shares:
             rows = results[results["trace"].isin(shares)].assign(share=lambda at: at["trace"].map(shares))  # noqa: B023
-            selected.append(Figure(name, f"Figure {name[3:]}", functools.partial(unallocated_by, rows, pod_type, x_label)))
+            selected.append(
+                Figure(name, f"Figure {name[3:]}", functools.partial(unallocated_by, rows, pod_type, x_label))
+            )
     return selected
 
 
@@ -124,7 +128,9 @@ def _draw_lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_a
     ends = []
     for policy in _policies_in(curves):
         selected = (curves["policy"] == policy) & (curves["load"] <= _LAST_LOAD)
-        low, median, high = (values[selected].groupby(curves["load"][selected]).quantile(part) for part in (0.25, 0.5, 0.75))
+        low, median, high = (
+            values[selected].groupby(curves["load"][selected]).quantile(part) for part in (0.25, 0.5, 0.75)
+        )
         position = _ORDER.index(policy)
         ax.fill_between(median.index, low, high, color=style.color(position), alpha=0.15, lw=0)
         (line,) = ax.plot(median.index, median, linewidth=1.7, label=_NAMES[policy], **style.line(position),

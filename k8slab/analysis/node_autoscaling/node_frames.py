@@ -99,14 +99,19 @@ def node_metrics(world: World, until_ns: int) -> dict[str, tuple[float, str]]:
         "cost": (float(sum(hour * price for hour, price in zip(hours, prices, strict=True))), "money"),
         "nodes_launched": (added, "count"),
         "nodes_removed": (actions.count("removed"), "count"),
-        "launches_failed": (int(events["nodes"][events["action"] == "scale-up-failed"].sum()) if actions else 0, "count"),
+        "launches_failed": (
+            int(events["nodes"][events["action"] == "scale-up-failed"].sum()) if actions else 0,
+            "count",
+        ),
     }
 
 
 def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean number of open intervals [start, end) in each bin."""
     lengths = np.diff(edges).astype(np.float64)
-    return (_time_after(start, edges) - _time_after(np.maximum(end, start), edges)) / np.where(lengths > 0, lengths, 1.0)
+    return (_time_after(start, edges) - _time_after(np.maximum(end, start), edges)) / np.where(
+        lengths > 0, lengths, 1.0
+    )
 
 
 def _time_after(start_ns: Ints, edges: Ints) -> npt.NDArray[np.float64]:

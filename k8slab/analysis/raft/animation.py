@@ -101,7 +101,8 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
     angles = [2 * pi * index / len(names) - pi / 2 for index in range(len(names))]
     center = _SIZE / 2
     positions = {
-        name: (center + _RING_RADIUS * cos(a), center + _RING_RADIUS * sin(a)) for name, a in zip(names, angles, strict=True)
+        name: (center + _RING_RADIUS * cos(a), center + _RING_RADIUS * sin(a))
+        for name, a in zip(names, angles, strict=True)
     }
     sent = [
         m
@@ -116,7 +117,9 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
     for m in sent:
         arrival_ns = m.arrived_ns if m.arrived_ns >= 0 else m.sent_ns + median_delay_ns // 2
         reach = 1.0 if m.arrived_ns >= 0 else 0.5
-        parts.append(_message_svg(playback, m.kind, positions[m.source], positions[m.target], m.sent_ns, arrival_ns, reach))
+        parts.append(
+            _message_svg(playback, m.kind, positions[m.source], positions[m.target], m.sent_ns, arrival_ns, reach)
+        )
     parts.append(_progress_svg(playback))
     title = f"{from_ns / _MS:,.0f} to {until_ns / _MS:,.0f} ms of simulated time in {seconds:g} s"
     return Animation(
@@ -166,7 +169,9 @@ def _member_svg(playback: _Playback, run: LabRun, name: str, x: float, y: float)
     return "".join(parts)
 
 
-def _message_svg(playback: _Playback, kind: str, source: Point, target: Point, sent: int, arrival_ns: int, reach: float) -> str:
+def _message_svg(
+    playback: _Playback, kind: str, source: Point, target: Point, sent: int, arrival_ns: int, reach: float
+) -> str:
     """Return the SVG of a moving message. `reach` is the fraction of the path that it travels."""
     category = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
     start, end = playback.key_time(sent), playback.key_time(arrival_ns)

@@ -238,19 +238,30 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
             if stop <= start:
                 continue
             ax.add_patch(
-                Rectangle((start, lane - _BAR_HEIGHT / 2), stop - start, _BAR_HEIGHT, facecolor=ROLE_COLORS[change.role],
+                Rectangle((start, lane - _BAR_HEIGHT / 2), stop - start, _BAR_HEIGHT,
+                    facecolor=ROLE_COLORS[change.role],
                           edgecolor="#8a8a8a", linewidth=0.5, hatch="////" * (change.role == "down"), zorder=2)
             )  # fmt: skip
             # Omit the term label if the bar is too narrow or the label would repeat the previous one.
             if stop - start > 0.022 * width and change.role != "down" and (change.role, change.term) != term_shown:
                 text_color = "white" if change.role == "leader" else style.INK
-                ax.text(start + 0.004 * width, lane, str(change.term), fontsize=8, color=text_color, va="center", zorder=4,
-                        clip_on=True)
+                ax.text(
+                    start + 0.004 * width,
+                    lane,
+                    str(change.term),
+                    fontsize=8,
+                    color=text_color,
+                    va="center",
+                    zorder=4,
+                    clip_on=True,
+                )
                 term_shown = (change.role, change.term)
 
 
 def _message_category(kind: str) -> str:
-    return next((category for category in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(category)), "other")
+    return next(
+        (category for category in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(category)), "other"
+    )
 
 
 def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) -> list[str]:
@@ -344,7 +355,9 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
     ax.set_yticks([-row for row in range(len(logs))], [log.member for log in logs])
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)
-    style.legend(ax, "Term", [Patch(color=style.color(position), label=str(term)) for position, term in enumerate(terms)])
+    style.legend(
+        ax, "Term", [Patch(color=style.color(position), label=str(term)) for position, term in enumerate(terms)]
+    )
     note = "Black bar: commit index. Pale: not known to be committed."
     note += " Hatched: compacted into a snapshot." if any(log.base_index >= first for log in logs) else ""
     return style.finish(ax, "Raft logs at the end of the run", "Log index", "Member", note=note, grid="none")

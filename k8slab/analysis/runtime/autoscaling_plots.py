@@ -61,7 +61,8 @@ def _draw_replicas(ax: Any, samples: pd.DataFrame, events: pd.DataFrame, divisor
     desired = np.concatenate([[first], events["desired"].to_numpy()])
     # Use an area and a line, because two lines would mostly overlap.
     ax.fill_between(
-        samples["time_ns"] / divisor, samples["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0, label="ready"
+        samples["time_ns"] / divisor, samples["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0,
+        label="ready"
     )
     ax.stairs(desired, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
     style.legend(ax)

@@ -92,7 +92,9 @@ def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
             continue
         serving_steps = workload_steps(world, serving, owner)
         selected = np.asarray(scaling["workload"] == name)
-        desired_steps = CountSeries(np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected]))
+        desired_steps = CountSeries(
+            np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected])
+        )
         at = np.unique(np.concatenate([desired_steps.at_ns, serving_steps.at_ns]))
         durations = np.diff(np.append(at, until_ns))
         replicas = desired_steps.value[np.searchsorted(desired_steps.at_ns, at, side="right") - 1]

@@ -89,11 +89,15 @@ def _autoscaler_sections(run: Run) -> list[dict[str, Any]]:
     """Return a section for the three most active pod autoscalers and a section for the node groups."""
     steps = run.frames.scaling
     event_counts = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
-    names = sorted(dict.fromkeys(run.frames.autoscaling["autoscaler"]), key=lambda name: (-event_counts.get(name, 0), name))
+    names = sorted(
+        dict.fromkeys(run.frames.autoscaling["autoscaler"]), key=lambda name: (-event_counts.get(name, 0), name)
+    )
     sections = []
     if names:
         omitted = len(names) - _MAX_AUTOSCALERS
-        selection_note = f" The {_MAX_AUTOSCALERS} most active of {len(names)} autoscalers are shown." if omitted > 0 else ""
+        selection_note = (
+            f" The {_MAX_AUTOSCALERS} most active of {len(names)} autoscalers are shown." if omitted > 0 else ""
+        )
         figures = [
             embed_figure(partial(autoscaling_plots.autoscaling, run, name), f"Autoscaler {name} over time")
             for name in names[:_MAX_AUTOSCALERS]
@@ -189,5 +193,7 @@ def _input_rows(simulation: Simulation) -> list[dict[str, str]]:
         listed = same_type if len(same_type) <= _MAX_PER_TYPE else same_type[: _MAX_PER_TYPE - 1]
         rows += [{"kind": kind, "text": repr(part)} for part in listed]
         if len(same_type) > len(listed):
-            rows.append({"kind": kind, "text": f"... and {len(same_type) - len(listed):,} more, listed in the manifest"})
+            rows.append(
+                {"kind": kind, "text": f"... and {len(same_type) - len(listed):,} more, listed in the manifest"}
+            )
     return rows

@@ -59,7 +59,14 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
     positive_s = wait_s[wait_s > 0]
     share = 100.0 * np.arange(len(positive_s), 0, -1) / len(wait_s)
     if len(positive_s):
-        ax.step(positive_s, share, where="post", color=style.ACCENT, linewidth=1.7, marker="o" if len(positive_s) == 1 else "")
+        ax.step(
+            positive_s,
+            share,
+            where="post",
+            color=style.ACCENT,
+            linewidth=1.7,
+            marker="o" if len(positive_s) == 1 else "",
+        )
         ax.set(xscale="log", yscale="log")
         ax.set_ylim(top=min(ax.get_ylim()[1], 150))
         for axis in (ax.xaxis, ax.yaxis):

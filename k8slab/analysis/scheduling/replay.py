@@ -76,7 +76,9 @@ class PlacementReplay:
         while self._evicted < len(placement.evictions) and placement.evictions[self._evicted].by == self._arrived:
             eviction = placement.evictions[self._evicted]
             apply_eviction(snapshot, eviction)
-            snapshot.clear_lower_nominations(eviction.node_row, int(snapshot.pods.priority[placement.arrival[eviction.by]]))
+            snapshot.clear_lower_nominations(
+                eviction.node_row, int(snapshot.pods.priority[placement.arrival[eviction.by]])
+            )
             self._evicted += 1
         if self._arrived in placement.given_up[self._abandoned : self._abandoned + 1]:
             snapshot.clear_nominations(placement.arrival[[self._arrived]])

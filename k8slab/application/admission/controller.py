@@ -117,7 +117,9 @@ class AdmissionController:
 
     # -- Admission requests ------------------------------------------------------------
 
-    def check_create(self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()) -> AdmissionResult:
+    def check_create(
+        self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()
+    ) -> AdmissionResult:
         """Check how many of `count` identical pods are admitted. Call `charge_pods` right after creating them."""
         if namespace not in self._rules:
             return AdmissionResult(count, request)
@@ -197,7 +199,9 @@ class AdmissionController:
         self._seen = state.version
         self.charge_pods(np.flatnonzero(state.pod_alive))
         grace_ns = self._grace_seconds * SECOND_NS
-        self._terminating = {row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged}
+        self._terminating = {
+            row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged
+        }
 
     def _deletion_times(self) -> dict[int, int]:
         """Return when each pod began to terminate, earliest first."""
@@ -345,7 +349,9 @@ class AdmissionController:
         """Return the pod with defaults applied, and its limit range violations as one message."""
         key = (namespace, priority, np.asarray(request).tobytes(), limits)
         if key not in self._pod_cache:
-            defaulted, violation = admit_pod(self._specified_pod(request, priority, limits), self._rules[namespace].limits, "Create")
+            defaulted, violation = admit_pod(
+                self._specified_pod(request, priority, limits), self._rules[namespace].limits, "Create"
+            )
             self._pod_cache[key] = defaulted, "; ".join(violation)
         return self._pod_cache[key]
 

@@ -229,10 +229,14 @@ def _check_order(parts: Mapping[str, Mapping[str, Amount]]) -> None:
         bounds = [(key, parts[key][name]) for key in ("min", "default_request", "default", "max") if name in parts[key]]
         for (low, low_value), (high, high_value) in pairwise(bounds):
             if low_value > high_value:
-                raise InputError(f"limit range: {low} {name} {format_amount(low_value)} is above {high} {format_amount(high_value)}")
+                raise InputError(
+                    f"limit range: {low} {name} {format_amount(low_value)} is above {high} {format_amount(high_value)}"
+                )
     for name, ratio in parts["max_limit_request_ratio"].items():
         if ratio < 1:
-            raise InputError(f"limit range: max_limit_request_ratio of {name} is {format_amount(ratio)}; expected 1 or more")
+            raise InputError(
+                f"limit range: max_limit_request_ratio of {name} is {format_amount(ratio)}; expected 1 or more"
+            )
 
 
 def _amounts(quantities: Mapping[str, Quantity], where: str) -> dict[str, Amount]:

@@ -72,8 +72,8 @@ class DisruptionBudgets:
 
     # Attributes that Raft snapshots include.
     MEMORY: Final = (
-        "_status_cache", "_disrupted", "_is_protected", "_matched_count", "_members", "_owners", "_protected_by", "_seen",
-        "_has_bare_pods", "budgets",
+        "_status_cache", "_disrupted", "_is_protected", "_matched_count", "_members", "_owners", "_protected_by",
+        "_seen", "_has_bare_pods", "budgets",
     )  # fmt: skip
 
     def __init__(
@@ -224,7 +224,9 @@ class DisruptionBudgets:
         result = admit_eviction(pod, statuses, now_ns)
         if len(matching) == 1 and result.status is not None:
             self._disrupted[matching[0]] = dict(result.status.disrupted_pods)
-        return result.outcome, _rejection_message(result.outcome, [self.budgets[number].name for number in matching], statuses)
+        return result.outcome, _rejection_message(
+            result.outcome, [self.budgets[number].name for number in matching], statuses
+        )
 
     def _match_new_pods(self) -> None:
         count = self._state.pod_count

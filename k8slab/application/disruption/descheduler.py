@@ -128,7 +128,9 @@ class Descheduler:
         if strategy.name == "RemoveDuplicates":
             groups = self._duplicate_groups().items()
             chosen = [
-                victim for key, by_node in groups for victim in remove_duplicates({key: by_node}, self._count_feasible_nodes(by_node))
+                victim
+                for key, by_node in groups
+                for victim in remove_duplicates({key: by_node}, self._count_feasible_nodes(by_node))
             ]
         elif strategy.name == "RemovePodsViolatingTopologySpreadConstraint":
             chosen = self._spread_victims()
@@ -182,8 +184,9 @@ class Descheduler:
         is_open = self._fits.is_open()
         return [
             NodeUsage(
-                node, tuple(state.requested[resources, node].tolist()), tuple(state.allocatable[resources, node].tolist()),
-                pods[node], bool(is_open[node]), state.node_taints(node),
+                node, tuple(state.requested[resources, node].tolist()),
+                tuple(state.allocatable[resources, node].tolist()), pods[node], bool(is_open[node]),
+                state.node_taints(node),
             )
             for node in np.flatnonzero(self._ready()).tolist()
         ]  # fmt: skip
@@ -212,7 +215,11 @@ class Descheduler:
         state, rows = self._state, self._rows()
         columns, nodes = state.pod_columns(rows), state.node_columns()
         constraints = {
-            (columns.namespaces[index] or "", spread, *_node_inclusion_inputs(spread, columns.spec(index), columns.tolerations[index] or ()))
+            (
+                columns.namespaces[index] or "",
+                spread,
+                *_node_inclusion_inputs(spread, columns.spec(index), columns.tolerations[index] or ()),
+            )
             for index in np.flatnonzero(columns.specs.codes >= 0).tolist()
             for spread in columns.spec(index).spread
             if spread.hard
@@ -283,7 +290,9 @@ class Descheduler:
         return True
 
 
-def _node_inclusion_inputs(constraint: SpreadConstraint, spec: PodSpec, tolerations: Tolerations) -> tuple[PodSpec, Tolerations]:
+def _node_inclusion_inputs(
+    constraint: SpreadConstraint, spec: PodSpec, tolerations: Tolerations
+) -> tuple[PodSpec, Tolerations]:
     """Return the parts of a pod's spec and tolerations that determine which nodes its constraint includes."""
     node_constraints = replace(PLAIN, node_selector=spec.node_selector, node_required=spec.node_required)
     return node_constraints if constraint.honor_affinity else PLAIN, tolerations if constraint.honor_taints else ()

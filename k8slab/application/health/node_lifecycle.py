@@ -70,8 +70,8 @@ class NodeLifecycleController:
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
-        "_changed", "_counts_in_zone", "_due", "_evicting", "_sequence", "_pass_ns", "_queues", "_seen", "_states", "_timers",
-        "_evicted_ns", "_initial", "_unhealthy_rows", "_zone_of", "_zones",
+        "_changed", "_counts_in_zone", "_due", "_evicting", "_sequence", "_pass_ns", "_queues", "_seen", "_states",
+        "_timers", "_evicted_ns", "_initial", "_unhealthy_rows", "_zone_of", "_zones",
     )  # fmt: skip
 
     def __init__(
@@ -152,7 +152,11 @@ class NodeLifecycleController:
     # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._changed or self._initial or (self._state.version != self._checked_version and self._has_relevant_changes()):
+        if (
+            self._changed
+            or self._initial
+            or (self._state.version != self._checked_version and self._has_relevant_changes())
+        ):
             return now_ns
         times = [] if self._pass_ns is None else [self._pass_ns]
         if self._due:

@@ -148,7 +148,9 @@ class PodProber:
         state = self._state
         start_ns = int(state.pod_runs_ns[row])
         unhealthy_ns, well_ns = self._unhealthy[row]
-        history = ContainerHistory(int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, well_ns)
+        history = ContainerHistory(
+            int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, well_ns
+        )
         outcome = predict_probe_outcome(probes, history)
         self._sequence += 1
         self._plan[row] = self._sequence

@@ -108,7 +108,9 @@ class ClusterAutoscaler:
         self._classifier = classifier
         self._backoff = GroupBackoff()
         trial_policy = filters_only(policy, scoring=config.scoring)
-        self._feasibility = FeasibilityCache(trial_policy, state, [group.template for group in provider.groups], provider.group_of)
+        self._feasibility = FeasibilityCache(
+            trial_policy, state, [group.template for group in provider.groups], provider.group_of
+        )
         self._snapshot = ClusterSnapshot(state, provider, self._feasibility, classifier)
         self._up = ScaleUpPlanner(
             state, provider, self._feasibility, self._snapshot, trial_policy, self._backoff, expander, config.limits,
@@ -116,7 +118,8 @@ class ClusterAutoscaler:
         )  # fmt: skip
         self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, classifier, config.times)
         self._down = ScaleDownPlanner(
-            state, provider, self._feasibility, self._snapshot, trial_policy, classifier, budgets, config.rules, self._deletion.deleting_nodes
+            state, provider, self._feasibility, self._snapshot, trial_policy, classifier, budgets, config.rules,
+            self._deletion.deleting_nodes
         )
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
         self._reported: dict[int, str] = {}
@@ -169,7 +172,11 @@ class ClusterAutoscaler:
         if not self._is_unneeded_current or len(self._unschedulable()) or self._deletion.in_progress()[1]:
             return None
         thresholds = self._down.eligibility_thresholds(self._up.sizes())
-        return None if thresholds is None else ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
+        return (
+            None
+            if thresholds is None
+            else ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
+        )
 
     def _deferred_schedule(self, before_ns: int) -> ScanSchedule | None:
         """Return a schedule of deferred scans, or None if they cannot be deferred.
@@ -286,7 +293,9 @@ class ClusterAutoscaler:
             self._halted = halted
             self._down.reset()  # Unneeded nodes are not tracked during a halt.
             self._is_unneeded_current = False
-            self._record("halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns)
+            self._record(
+                "halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns
+            )
         return halted
 
     def _too_many_unready(self, unready: int, total: int) -> bool:
@@ -332,7 +341,9 @@ class ClusterAutoscaler:
         overdue = self._down.overdue(now_ns)
         if not len(overdue):
             return
-        due = self._down.select_deletions(overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress())
+        due = self._down.select_deletions(
+            overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress()
+        )
         for groups, drained in ((due.empty, False), (due.drain, True)):
             for group in groups:
                 nodes = [*map(int, group.nodes)]

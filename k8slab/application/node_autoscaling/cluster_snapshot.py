@@ -63,7 +63,13 @@ class ClusterSnapshot:
     The snapshot reflects the last `sync`, and simulations do not change it. Requests of expendable pods count as free.
     """
 
-    def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, feasibility: FeasibilityCache, classifier: DrainClassifier) -> None:
+    def __init__(
+        self,
+        state: ClusterStatePort,
+        provider: NodeProviderPort,
+        feasibility: FeasibilityCache,
+        classifier: DrainClassifier,
+    ) -> None:
         self._state = state
         self._classifier = classifier
         self._provider = provider
@@ -108,7 +114,9 @@ class ClusterSnapshot:
         """
         record = self._read_journal()
         self._grow()
-        self._future_nodes = record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NO_PODS[0]
+        self._future_nodes = (
+            record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NO_PODS[0]
+        )
         for first, stop in pairwise([0, *record.at_ns.searchsorted(times_ns).tolist(), len(record.verb)]):
             if first == stop:
                 yield None
@@ -154,7 +162,9 @@ class ClusterSnapshot:
 
     def nodes(self) -> ScaleDownNodes:
         """Return the node arrays for the scale-down kernels."""
-        return kernels.scale_down.ScaleDownNodes(self._condition, self._provider.group_of(), self._allocatable, self._free)
+        return kernels.scale_down.ScaleDownNodes(
+            self._condition, self._provider.group_of(), self._allocatable, self._free
+        )
 
     def _requested(self, nodes: Ints) -> Ints:
         """Return the requests on these nodes, int64[K, R], excluding expendable pods."""
@@ -189,8 +199,8 @@ class ClusterSnapshot:
         """
         ordered, offsets = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.list_pods_to_evict(
-            nodes, self._pods.lists, self._classifier.all_statuses(), self._state.pod_leaving, *reserved, self._arrays.position,
-            ordered, offsets,
+            nodes, self._pods.lists, self._classifier.all_statuses(), self._state.pod_leaving, *reserved,
+            self._arrays.position, ordered, offsets,
         )  # fmt: skip
         return ordered, rows, offsets
 
@@ -204,7 +214,9 @@ class ClusterSnapshot:
         available : int64[G, R]  free capacity of an empty node of each group
         """
         chosen, on_template = np.empty(len(classes), dtype=np.int64), self._feasibility.on_template
-        kernels.cluster_snapshot.simulate_first_fit(classes, self._reserved_classes(reserved), upcoming, on_template, available, self._arrays, chosen)
+        kernels.cluster_snapshot.simulate_first_fit(
+            classes, self._reserved_classes(reserved), upcoming, on_template, available, self._arrays, chosen
+        )
         return chosen
 
     def _reserved_classes(self, reserved: Reservations) -> Ints:
@@ -227,7 +239,8 @@ class ClusterSnapshot:
         """Return which nodes, bool[K], are removable when drained in order. See `kernels.cluster_snapshot`."""
         removable = np.empty(len(nodes), dtype=np.bool_)
         kernels.cluster_snapshot.simulate_drains(
-            nodes, offsets, classes, kinds, excluded, self._reserved_classes(reserved), protected, allowed, self._arrays, removable
+            nodes, offsets, classes, kinds, excluded, self._reserved_classes(reserved), protected, allowed,
+            self._arrays, removable
         )
         return removable
 
@@ -250,8 +263,8 @@ class ClusterSnapshot:
         # The feasibility matrix is reallocated whenever classes are added.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
             self._arrays = kernels.cluster_snapshot.SnapshotArrays(
-                self._free[:nodes], self._is_open[:nodes], allowed, request, first, with_room(snapshot.position, nodes, -1),
-                with_room(snapshot.charged, nodes),
+                self._free[:nodes], self._is_open[:nodes], allowed, request, first,
+                with_room(snapshot.position, nodes, -1), with_room(snapshot.charged, nodes),
             )  # fmt: skip
 
 

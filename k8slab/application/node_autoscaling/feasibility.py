@@ -68,7 +68,9 @@ class FeasibilityCache:
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
         # All PreferNoSchedule taints seen so far.
         self._soft_taints = soft_taints([*(template.taints for template in templates), *nodes.taints.values])
-        self._has_custom_filters = not all(_is_supported_filter(item) for profile in policy.profiles for item in profile.filters)
+        self._has_custom_filters = not all(
+            _is_supported_filter(item) for profile in policy.profiles for item in profile.filters
+        )
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
@@ -180,7 +182,9 @@ class FeasibilityCache:
         wide = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
         if self._node_count:
             # The state may contain nodes that `sync` has not processed yet.
-            wide[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[:, : self._node_count]
+            wide[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[
+                :, : self._node_count
+            ]
         self._on_node = np.concatenate([self._on_node, wide])
 
     def _can_relax(self, pods: PodColumns) -> Mask:
@@ -206,10 +210,14 @@ class FeasibilityCache:
             nodes, state=np.zeros(count, dtype=np.int8), alive=np.ones(count, dtype=np.bool_), bound=None,
             nominated=None, devices=None,
         )  # fmt: skip
-        policy = self._policy.map_profiles(lambda profile: replace(profile, filters=tuple(filter(is_static, profile.filters))))
+        policy = self._policy.map_profiles(
+            lambda profile: replace(profile, filters=tuple(filter(is_static, profile.filters)))
+        )
         pods = self._state.pod_columns(sample)
         snapshot = policy.snapshot(ready, pods)
-        feasible = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(len(sample), -1)
+        feasible = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(
+            len(sample), -1
+        )
         if self.relaxation is not None and not self.relaxation.taints and soft_taints(nodes.taints.values):
             # These taints are never relaxed.
             feasible &= [~soft_tainted_nodes(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]
@@ -232,7 +240,9 @@ class FeasibilityCache:
         descriptions = {row: node_key(columns, row, self._ignores_labels) for row in others}
         new = {key: row for row, key in descriptions.items() if key not in self._by_description}
         if new:
-            results = self._run_static_filters(columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64))
+            results = self._run_static_filters(
+                columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64)
+            )
             self._by_description.update(zip(new, results.T, strict=True))
         for row, key in descriptions.items():
             self._on_node[:, row] = self._by_description[key]

@@ -122,7 +122,9 @@ class NodeDeletion:
         counts = self._snapshot.count_pods_to_evict(np.array(self.deleting_nodes())).tolist()
         for deletion, to_evict, terminating in zip(self._nodes.values(), *counts, strict=True):
             waits = deletion.started and deletion.drained and (to_evict or terminating)
-            deadline_ns = deletion.since_ns + min(times.delay_ns + times.eviction_timeout_ns, times.timeout_ns) if waits else 0
+            deadline_ns = (
+                deletion.since_ns + min(times.delay_ns + times.eviction_timeout_ns, times.timeout_ns) if waits else 0
+            )
             earliest_ns = min(earliest_ns, max(deletion.next_ns, deadline_ns))
         return earliest_ns
 
@@ -130,7 +132,9 @@ class NodeDeletion:
         """Skip the polls before `before_ns`, which would have had no effect."""
         if self._next_ns is not None and self._next_ns < before_ns:
             for deletion in self._nodes.values():
-                deletion.next_ns = max(deletion.next_ns, before_ns + (deletion.next_ns - before_ns) % self._times.poll_ns)
+                deletion.next_ns = max(
+                    deletion.next_ns, before_ns + (deletion.next_ns - before_ns) % self._times.poll_ns
+                )
             self._update_next_ns()
 
     def _update_next_ns(self) -> None:
@@ -142,8 +146,16 @@ class NodeDeletion:
         due = [deletion for deletion in self._nodes.values() if deletion.next_ns <= now_ns]
         if not due:
             return []
-        counts = zip(due, *self._snapshot.count_pods_to_evict(np.array([deletion.node for deletion in due])).tolist(), strict=True)
-        ended = [result for deletion, to_evict, terminating in counts if (result := self._advance(deletion, terminating, not to_evict, now_ns))]
+        counts = zip(
+            due,
+            *self._snapshot.count_pods_to_evict(np.array([deletion.node for deletion in due])).tolist(),
+            strict=True,
+        )
+        ended = [
+            result
+            for deletion, to_evict, terminating in counts
+            if (result := self._advance(deletion, terminating, not to_evict, now_ns))
+        ]
         for result in ended:
             del self._nodes[result.node]
         self._update_next_ns()
@@ -159,7 +171,11 @@ class NodeDeletion:
             self._provider.terminate(deletion.node, now_ns)
             return DeletionResult(deletion.node, True, deletion.drained, deletion.reason)
         blocked = not deletion.drained and not deletion.started and not all_evicted
-        eviction_timed_out = deletion.started and not all_evicted and elapsed_ns >= self._times.delay_ns + self._times.eviction_timeout_ns
+        eviction_timed_out = (
+            deletion.started
+            and not all_evicted
+            and elapsed_ns >= self._times.delay_ns + self._times.eviction_timeout_ns
+        )
         if blocked or eviction_timed_out or elapsed_ns >= self._times.timeout_ns:
             return self._abort(deletion, now_ns)
         if not deletion.started:

@@ -30,7 +30,9 @@ class PodsByNode:
         self._state = state
         bound = np.flatnonzero(state.pod_node >= 0)
         # Applied with the first events, so that no kernel is compiled before the run starts.
-        self._initial_events = [(np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))]
+        self._initial_events = [
+            (np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))
+        ]
 
     @cached_property
     def lists(self) -> PodsByNodeIndex:

@@ -99,7 +99,9 @@ class ScaleDownPlanner:
         self._gpu = np.array([group.gpu for group in provider.groups], dtype=np.bool_)
         self._min_size: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
         # int64[G, 2]: how long an unready node and a ready node must be unneeded.
-        self._unneeded_times_ns = np.array([_unneeded_times(group, rules) for group in provider.groups], dtype=np.int64).reshape(-1, 2)
+        self._unneeded_times_ns = np.array(
+            [_unneeded_times(group, rules) for group in provider.groups], dtype=np.int64
+        ).reshape(-1, 2)
         # Unneeded nodes, in simulation order.
         self._unneeded: Ints = np.zeros(0, dtype=np.int64)
         # By node row: whether its utilization makes it eligible, and since when it has been unneeded.
@@ -133,7 +135,9 @@ class ScaleDownPlanner:
         count = self._state.node_count
         self._is_eligible, self._since_ns = with_room(self._is_eligible, count), with_room(self._since_ns, count, NEVER)
         ignored = self._ignored_requests(nodes)
-        kernels.scale_down.update_eligibility(nodes, self._snapshot.nodes(), ignored, self._eligibility_rules, self._is_eligible)
+        kernels.scale_down.update_eligibility(
+            nodes, self._snapshot.nodes(), ignored, self._eligibility_rules, self._is_eligible
+        )
 
     def _ignored_requests(self, nodes: Ints) -> Ints:
         """Return the requests on these nodes that are excluded from usage and capacity, int64[K, R].
@@ -187,7 +191,8 @@ class ScaleDownPlanner:
         eligible[self._excluded_nodes()] = False
         if len(reserved.pods):
             kernels.scale_down.apply_reservations(
-                *reserved, self._state.pod_request, self._snapshot.nodes(), self._ignored_requests(reserved.nodes), self._eligibility_rules, eligible
+                *reserved, self._state.pod_request, self._snapshot.nodes(), self._ignored_requests(reserved.nodes),
+                self._eligibility_rules, eligible
             )
         rows: Ints = eligible.nonzero()[0]
         if len(rows):
@@ -223,7 +228,9 @@ class ScaleDownPlanner:
         This holds if it depends only on what the snapshot can replay.
         """
         by_policy = self._policy.scores or np.count_nonzero(self._feasibility.relational)
-        return not (by_policy or self._budgets.protect_bare_pods or self._ignores_pods or self._classifier.has_expendable)
+        return not (
+            by_policy or self._budgets.protect_bare_pods or self._ignores_pods or self._classifier.has_expendable
+        )
 
     def _find_removable(self, candidates: Ints, reserved: Reservations, now_ns: int) -> Ints:
         """Simulate drains in order and return the removable candidates. Delay the recheck of the others."""
@@ -235,7 +242,9 @@ class ScaleDownPlanner:
             removable = self._simulate_with_plugins(candidates, offsets, rows, statuses, reserved, protected, allowed)
         else:
             excluded = np.array(self._deleting_nodes(), dtype=np.int64)
-            removable = self._snapshot.simulate_drains(candidates, offsets, classes, statuses, excluded, reserved, protected, allowed)
+            removable = self._snapshot.simulate_drains(
+                candidates, offsets, classes, statuses, excluded, reserved, protected, allowed
+            )
         unremovable = candidates[~removable].tolist()
         if unremovable:
             self._recheck_at_ns.update(dict.fromkeys(unremovable, now_ns + self._rules.recheck_ns))
@@ -255,7 +264,8 @@ class ScaleDownPlanner:
         return protected, np.array(allowed, dtype=np.int64)
 
     def _simulate_with_plugins(
-        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, reserved: Reservations, protected: Mask, allowed: Ints
+        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, reserved: Reservations,
+        protected: Mask, allowed: Ints
     ) -> Mask:
         """Return which candidates are removable, bool[K], using the policy's plugins.
 
@@ -297,7 +307,9 @@ class ScaleDownPlanner:
         """Return when each unneeded node's timer expires, given the readiness that the next scan will see."""
         nodes = self._unneeded
         ready = _IS_READY.take(self._state.node_state[nodes])
-        return np.asarray(self._since_ns[nodes] + self._unneeded_times_ns.take(2 * self._provider.group_of()[nodes] + ready))
+        return np.asarray(
+            self._since_ns[nodes] + self._unneeded_times_ns.take(2 * self._provider.group_of()[nodes] + ready)
+        )
 
     def select_deletions(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
         """Select the nodes to delete now, within the minimum group sizes and the deletion budget.
@@ -317,14 +329,19 @@ class ScaleDownPlanner:
         """Return the earliest time at which scans from `next_ns` on can delete a node, at these group sizes."""
         can_shrink = sizes - ongoing > self._min_size
         expiry_ns = self._expiry_ns()[can_shrink.take(self._provider.group_of()[self._unneeded])]
-        return 1 + int(expiry_ns.min(initial=next_ns + self._unneeded_times_ns[can_shrink].min(initial=NEVER - 1 - next_ns)))
+        return 1 + int(
+            expiry_ns.min(initial=next_ns + self._unneeded_times_ns[can_shrink].min(initial=NEVER - 1 - next_ns))
+        )
 
     def _split_by_group(self, nodes: Ints, remaining: list[int]) -> tuple[list[GroupNodes], list[GroupNodes]]:
         """Split nodes by group into empty nodes and nodes to drain. Batch form of the domain's `removable`.
 
         remaining : how many nodes each group may lose
         """
-        groups, pod_counts = self._provider.group_of()[nodes].tolist(), self._snapshot.count_pods_to_evict(nodes)[0].tolist()
+        groups, pod_counts = (
+            self._provider.group_of()[nodes].tolist(),
+            self._snapshot.count_pods_to_evict(nodes)[0].tolist(),
+        )
         buckets: tuple[dict[int, list[int]], ...] = {}, {}
         for node, number, pods in zip(nodes.tolist(), groups, pod_counts, strict=True):
             buckets[pods > 0].setdefault(number, []).append(node)
@@ -332,7 +349,9 @@ class ScaleDownPlanner:
         for part, by_group in zip(parts, buckets, strict=True):
             for number, rows in by_group.items():
                 if remaining[number] > 0:
-                    part.append(GroupNodes(self._provider.groups[number].name, tuple(map(str, rows[: remaining[number]]))))
+                    part.append(
+                        GroupNodes(self._provider.groups[number].name, tuple(map(str, rows[: remaining[number]])))
+                    )
                     remaining[number] -= len(rows)
         return parts
 

@@ -120,7 +120,9 @@ class ScaleUpPlanner:
         on_existing = (nodes < self._state.node_count) ^ unplaced
         reserved = Reservations(pods[on_existing], nodes[on_existing].astype(np.int64, copy=False))
         if len(nominated.pods):
-            reserved = Reservations(np.concatenate([nominated.pods, reserved.pods]), np.concatenate([nominated.nodes, reserved.nodes]))
+            reserved = Reservations(
+                np.concatenate([nominated.pods, reserved.pods]), np.concatenate([nominated.nodes, reserved.nodes])
+            )
         remaining = self._pod_delay.old_enough(pods[unplaced], now_ns)
         if not len(remaining):
             return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS)
@@ -135,7 +137,13 @@ class ScaleUpPlanner:
         if self._has_devices:
             return NO_UPCOMING_NODES
         feasibility = self._feasibility
-        return UpcomingNodes(self._snapshot.upcoming(), self._available, feasibility.classes(), feasibility.request, feasibility.on_template)
+        return UpcomingNodes(
+            self._snapshot.upcoming(),
+            self._available,
+            feasibility.classes(),
+            feasibility.request,
+            feasibility.on_template,
+        )
 
     def _split_nominated(self, pods: Ints) -> tuple[Ints, Reservations]:
         """Return the pods without a live nominated node, and reservations for those that have one."""
@@ -160,7 +168,9 @@ class ScaleUpPlanner:
 
     # -- expansion options ----------------------------------------------------------------
 
-    def _best_plan(self, pods: Ints, classes: Codes32, reserved: Reservations, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
+    def _best_plan(
+        self, pods: Ints, classes: Codes32, reserved: Reservations, now_ns: int, unready: Sequence[bool]
+    ) -> ScaleUpPlan:
         members: dict[int, list[int]] = {}
         for index, pod_class in enumerate(classes.tolist()):
             members.setdefault(pod_class, []).append(index)
@@ -169,7 +179,9 @@ class ScaleUpPlanner:
         options: list[tuple[ExpansionOption, int, Ints]] = []
         helped_by_any = np.zeros(len(pods), dtype=np.bool_)
         for number, group in enumerate(self._provider.groups):
-            max_nodes, reasons[number] = (0, _UNREADY) if unready[number] else self._max_increase(group, number, sizes, now_ns)
+            max_nodes, reasons[number] = (
+                (0, _UNREADY) if unready[number] else self._max_increase(group, number, sizes, now_ns)
+            )
             if max_nodes < 1:
                 continue
             count, helped = self._estimate(group, number, pods, members, max_nodes)
@@ -238,8 +250,9 @@ class ScaleUpPlanner:
         placed = np.zeros(len(class_ids), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
         used = kernels.repacking.pack_new(
-            class_ids, np.array(counts, dtype=np.int64), feasibility.request, np.ascontiguousarray(feasibility.on_template[:, number]),
-            self._available[number], min(max_nodes, sum(counts) + len(counts)), placed, taken,
+            class_ids, np.array(counts, dtype=np.int64), feasibility.request,
+            np.ascontiguousarray(feasibility.on_template[:, number]), self._available[number],
+            min(max_nodes, sum(counts) + len(counts)), placed, taken,
         )  # fmt: skip
         return int(used), placed.tolist()
 
@@ -248,7 +261,9 @@ class ScaleUpPlanner:
     def _shape(self, pod_class: int) -> PodShape:
         if pod_class not in self._shapes:
             request = self._feasibility.request[pod_class]
-            self._shapes[pod_class] = PodShape(int(request[self._resource_rows[0]]), int(request[self._resource_rows[1]]))
+            self._shapes[pod_class] = PodShape(
+                int(request[self._resource_rows[0]]), int(request[self._resource_rows[1]])
+            )
         return self._shapes[pod_class]
 
     def _node_shape(self, group: ManagedGroup) -> NodeShape:

@@ -35,8 +35,12 @@ class MetricReader:
         self.locations = [self._locate(metric, slot) for hpa in hpas for slot, metric in enumerate(hpa.metrics)]
         self._slots = max((location[1] + 1 for location in self.locations if location[0] < 0), default=0)
         self._untargeted = np.array([not metric.has_target for _, metric in self._specs], dtype=np.bool_)
-        self.resources_only = bool(self._specs) and all(self._is_resource_metric(spec) and spec.has_target for _, spec in self._specs)
-        self._custom_metrics = [(m, h, spec) for m, (h, spec) in enumerate(self._specs) if not self._is_resource_metric(spec)]
+        self.resources_only = bool(self._specs) and all(
+            self._is_resource_metric(spec) and spec.has_target for _, spec in self._specs
+        )
+        self._custom_metrics = [
+            (m, h, spec) for m, (h, spec) in enumerate(self._specs) if not self._is_resource_metric(spec)
+        ]
 
     def _is_resource_metric(self, metric: MetricSpec) -> bool:
         return metric.type == "Resource" and metric.resource in self._names
@@ -73,16 +77,20 @@ class MetricReader:
                     continue
                 members, slot = np.flatnonzero(owners == targets[h]), self.locations[m][1]
                 if metric.type == "Pods":
-                    custom[slot, members], custom_taken_ns[slot, members] = metrics.pods(metric.name, rows[members], now_ns)
+                    custom[slot, members], custom_taken_ns[slot, members] = metrics.pods(
+                        metric.name, rows[members], now_ns
+                    )
                 else:
-                    custom[slot, members], requested[slot, members], custom_taken_ns[slot, members] = self._read_container(
-                        metric, metrics, rows[members], now_ns
+                    custom[slot, members], requested[slot, members], custom_taken_ns[slot, members] = (
+                        self._read_container(metric, metrics, rows[members], now_ns)
                     )
             except MetricUnavailable:
                 metric_columns.failed[m] = True
         return used, taken_ns, custom, requested, custom_taken_ns
 
-    def _read_container(self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int) -> tuple[Ints, Ints, Ints]:
+    def _read_container(
+        self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int
+    ) -> tuple[Ints, Ints, Ints]:
         if metric.type != "ContainerResource" or metric.resource not in self._names:
             raise MetricUnavailable("unknown_source", f"no {metric.type} metric for {metric.resource!r}")
         r, factor = self._names.index(metric.resource), _factor(metric)

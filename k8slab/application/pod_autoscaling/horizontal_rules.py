@@ -128,7 +128,8 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
         spec=np.zeros(count, dtype=np.int64),
         ambiguous=np.zeros(count, dtype=np.bool_),
         has_behavior=np.array([hpa.behavior is not None for hpa in hpas], dtype=np.bool_),
-        tolerance=np.array([[tolerance.up for tolerance in tolerances], [tolerance.down for tolerance in tolerances]], dtype=np.float64),
+        tolerance=np.array([[tolerance.up for tolerance in tolerances], [tolerance.down for tolerance in tolerances]],
+            dtype=np.float64),
         window_ns=np.array(windows, dtype=np.int64).reshape(2, count),
         select=np.array([[_SELECT[rules.select_policy or "Max"] for rules in side] for side in sides], dtype=np.int8)
         .reshape(2, count),
@@ -213,7 +214,8 @@ class CompiledHpaEngine:
         self._sync(now_ns, rules, metrics, pods, self.counts, self.memory, self.verdict)
 
     def decide_sampled(
-        self, now_ns: int, rows: Ints, owners: Codes32, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods, sources: UsageSources
+        self, now_ns: int, rows: Ints, owners: Codes32, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods,
+        sources: UsageSources
     ) -> None:
         """Like `decide`, but compute pod usage from `sources`. `pods` provides the scratch buffers."""
         columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict
@@ -240,7 +242,9 @@ class CompiledHpaEngine:
 
     def restore(self, checkpoint: tuple[npt.NDArray[Any], ...]) -> None:
         memory = self.memory
-        for column, before in zip((memory.seen, memory.proposed, memory.proposed_ns, memory.at), checkpoint, strict=True):
+        for column, before in zip(
+            (memory.seen, memory.proposed, memory.proposed_ns, memory.at), checkpoint, strict=True
+        ):
             column[:] = before
 
     def repeat(self, at_ns: int) -> None:
@@ -370,7 +374,9 @@ def _containers(
     return tuple(ScaledContainer(name, requests) for name, requests in {**named, "": rest}.items())
 
 
-def metric_reading(m: int, metric: MetricSpec, pod_indices: Sequence[int], pods: HpaPods, metrics: HpaMetrics, window_ns: int) -> Reading:
+def metric_reading(
+    m: int, metric: MetricSpec, pod_indices: Sequence[int], pods: HpaPods, metrics: HpaMetrics, window_ns: int
+) -> Reading:
     """Convert the reading of metric `m` for the given pods to the input of the scalar rule."""
     if metrics.failed[m]:
         return MetricUnavailable("api_error", f"{metric.type} metric {metric.name!r} cannot be read")
@@ -385,7 +391,9 @@ def metric_reading(m: int, metric: MetricSpec, pod_indices: Sequence[int], pods:
         if column >= 0
         else (pods.custom[resource], pods.custom_taken_ns[resource])
     )
-    return {str(i): MetricSample(int(used[i]), int(taken_ns[i]), window_ns) for i in pod_indices if taken_ns[i] != NEVER}
+    return {
+        str(i): MetricSample(int(used[i]), int(taken_ns[i]), window_ns) for i in pod_indices if taken_ns[i] != NEVER
+    }
 
 
 def _request(i: int, m: int, pods: HpaPods, metrics: HpaMetrics) -> int:

@@ -96,7 +96,9 @@ class SampledSyncs:
 
     def decide(self, now_ns: int, rules: HpaRules) -> None:
         """Run one sync. `refresh` must have been called since the state last changed."""
-        self._engine.decide_sampled(now_ns, self._rows, self._pod_owners, rules, self._metric_columns, self._pods, self._sources)
+        self._engine.decide_sampled(
+            now_ns, self._rows, self._pod_owners, rules, self._metric_columns, self._pods, self._sources
+        )
 
     def _allocate(self, pods: int) -> tuple[Ints, Codes32, tuple[Ints, Ints, Ints, Ints, Ints]]:
         """Allocate scratch buffers for the rows, owners and usage of `pods` pods."""

@@ -130,7 +130,8 @@ class HorizontalScaler:
             SampledSyncs(
                 state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
             )
-            if isinstance(metrics, SampledMetrics) and isinstance(self._engine, CompiledHpaEngine) and self._reader.resources_only
+            if isinstance(metrics, SampledMetrics) and isinstance(self._engine,
+                CompiledHpaEngine) and self._reader.resources_only
             else None
         )  # fmt: skip
         # While syncs are skipped: the state version for which the inputs are constant, and until when.

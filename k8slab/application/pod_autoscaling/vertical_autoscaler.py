@@ -155,7 +155,9 @@ class VerticalAutoscaler:
         tracked = np.isin(state.pod_owner[killed], list(self._index_by_owner))
         killed, at = killed[tracked], at[tracked]
         if len(killed):
-            numbers = np.array([self._index_by_owner[owner] for owner in state.pod_owner[killed].tolist()], dtype=np.int64)
+            numbers = np.array(
+                [self._index_by_owner[owner] for owner in state.pod_owner[killed].tolist()], dtype=np.int64
+            )
             self._recommender.add_oom(killed, numbers, state.pod_request[killed, self._resources[1]], at)
             for row, at_ns in zip(killed.tolist(), at.tolist(), strict=True):
                 # A container that started after the last sample ran for even less time.
@@ -168,7 +170,9 @@ class VerticalAutoscaler:
         indices = np.repeat(np.arange(len(parts)), [len(part) for part in parts])
         return (np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)), indices
 
-    def _bounds(self, workload: SizedWorkload, recommendations: Recommendations, number: int) -> tuple[Ints, Ints, Ints]:
+    def _bounds(
+        self, workload: SizedWorkload, recommendations: Recommendations, number: int
+    ) -> tuple[Ints, Ints, Ints]:
         """Return the target, lower bound and upper bound, clamped to limit ranges, minAllowed and maxAllowed.
 
         Each is int64[2]: CPU and memory.
@@ -179,7 +183,9 @@ class VerticalAutoscaler:
         lower = np.array([recommendations.lower_cpu_milli[number], recommendations.lower_memory_bytes[number]])
         upper = np.array([recommendations.upper_cpu_milli[number], recommendations.upper_memory_bytes[number]])
         if gate is not None:
-            low, high = (bound[self._resources] for bound in gate.request_range(spec.namespace, spec.request, spec.priority))
+            low, high = (
+                bound[self._resources] for bound in gate.request_range(spec.namespace, spec.request, spec.priority)
+            )
             target, lower, upper = (np.clip(values, low, high) for values in (target, lower, upper))
         first, second, third = (np.clip(values, min_allowed, max_allowed) for values in (target, lower, upper))
         return first, second, third
@@ -244,6 +250,7 @@ class VerticalAutoscaler:
         if len(rows):
             cpu, memory = before[:, self._resources].T
             self._sink.emit(
-                "right_sizing", time_ns=now_ns, autoscaler=self.name, workload=workload.name, action=action, pod_row=rows,
-                cpu_milli=int(target[0]), memory_bytes=int(target[1]), cpu_milli_before=cpu, memory_bytes_before=memory,
+                "right_sizing", time_ns=now_ns, autoscaler=self.name, workload=workload.name, action=action,
+                pod_row=rows, cpu_milli=int(target[0]), memory_bytes=int(target[1]), cpu_milli_before=cpu,
+                memory_bytes_before=memory,
             )  # fmt: skip

@@ -164,7 +164,9 @@ class ConsensusManager:
         self._snapshot_every = snapshot_every
         self._alone_with_log = apply is None
         # Disable the no-op entry, so that the log contains only the caller's entries.
-        default_config = RaftConfig(election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed)
+        default_config = RaftConfig(
+            election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed
+        )
         self._outbox = _Outbox(transport, send)
         self._node = RaftNode(
             node_id,

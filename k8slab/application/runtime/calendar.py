@@ -179,13 +179,19 @@ class Calendar:
     def wrap(self, make: Callable[[ControllerPort], ControllerPort]) -> None:
         """Replace each controller with `make(controller)`, which must have the same name and rank."""
         self._controllers = [make(controller) for controller in self._controllers]
-        self._lookahead = [controller for controller in self._controllers if isinstance(controller, LookaheadController)]
+        self._lookahead = [
+            controller for controller in self._controllers if isinstance(controller, LookaheadController)
+        ]
         self._index_controllers()
 
     def _index_controllers(self) -> None:
-        self._scanner = next((controller for controller in self._controllers if isinstance(controller, ScanningController)), None)
+        self._scanner = next(
+            (controller for controller in self._controllers if isinstance(controller, ScanningController)), None
+        )
         self._pod_watchers = [controller for controller in self._controllers if hasattr(controller, "heeds_pods_on")]
-        self._node_predicates = [controller.heeds_node for controller in self._controllers if hasattr(controller, "heeds_node")]
+        self._node_predicates = [
+            controller.heeds_node for controller in self._controllers if hasattr(controller, "heeds_node")
+        ]
 
     def next_ns(self) -> int:
         """Return the next time at which a controller is due, or NEVER."""

@@ -36,7 +36,11 @@ class Ledger:
         """Store the pod as running on the node, and update `pod` to match."""
         with self.lock:
             stored = self._stored(pod.pod_id)
-            if stored is not None and stored.node_id and (stored.node_id != node_id or _request(stored) != _request(pod)):
+            if (
+                stored is not None
+                and stored.node_id
+                and (stored.node_id != node_id or _request(stored) != _request(pod))
+            ):
                 self.release(stored)
             self._store(pod, node_id, PodPhase.RUNNING)
             self._charge(node_id, pod, +1)

@@ -99,7 +99,8 @@ class LiveCluster:
         with self._state.lock:
             workloads = self.workloads
             admission = AdmissionController(
-                self._state, self.rows, rules, priority_classes, workloads.retry_rejected, limits_of, self.evictor.grace_ns
+                self._state, self.rows, rules, priority_classes, workloads.retry_rejected, limits_of,
+                self.evictor.grace_ns
             )
             admission.adopt()
             if self._intents is not None:

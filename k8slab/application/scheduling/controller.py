@@ -203,7 +203,9 @@ class SchedulingController:
             possible &= self.may_ever_help(pod_rows)
         return possible
 
-    def apply_fast_forward(self, queue: UnschedulablePods, sequence: int, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
+    def apply_fast_forward(
+        self, queue: UnschedulablePods, sequence: int, attempts: int, failed_ns: Ints, failed_rows: Ints
+    ) -> None:
         """Adopt the result of a fast-forward interval.
 
         That is the new queue and sequence number, the number of attempts made, and the times and rows of the pods that
@@ -236,7 +238,9 @@ class SchedulingController:
             self._try_with_retries(new_rows, changes, now_ns)
         # A pod may have failed before a later binding, preemption or cleared nomination that helps it. Leaving those
         # changes unread retries it in the next round of this time step.
-        rerun = self._preempted or (np.count_nonzero(self._unschedulable.needs_peers) and _changes_topology(self._state.changes(version)))
+        rerun = self._preempted or (
+            np.count_nonzero(self._unschedulable.needs_peers) and _changes_topology(self._state.changes(version))
+        )
         self._seen_version = version if rerun else self._state.version
 
     # -- selecting pods --------------------------------------------------------------
@@ -304,14 +308,18 @@ class SchedulingController:
 
     def _changed_nodes(self, changes: Iterable[Change]) -> Ints:
         """Return the nodes that were added or changed, or on which a pod released resources or was updated."""
-        node_rows = [change.node_rows for change in changes if change.verb in _RELEASE_EVENTS or change.verb in _NODE_EVENTS]
+        node_rows = [
+            change.node_rows for change in changes if change.verb in _RELEASE_EVENTS or change.verb in _NODE_EVENTS
+        ]
         updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
         node_rows += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
         return np.array([*{node for nodes in node_rows for node in nodes.tolist()} - {-1}], dtype=np.int64)
 
     def _anti_affinity_left(self, changes: Iterable[Change]) -> bool:
         """Return whether a pod with anti-affinity has left, which can open nodes other than its own."""
-        departed = np.concatenate([_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _RELEASE_EVENTS)])
+        departed = np.concatenate(
+            [_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _RELEASE_EVENTS)]
+        )
         # Most pods have no inter-pod constraints, and this check is cheap.
         departed = departed[~self._state.plain(departed)]
         if not len(departed):
@@ -354,7 +362,9 @@ class SchedulingController:
         done, batch_size = 0, len(rows)
         while done < len(rows):
             part = slice(done, done + batch_size)
-            handled = self._schedule_batch(rows[part], failures[part], now_ns, None if eligible is None else eligible[part])
+            handled = self._schedule_batch(
+                rows[part], failures[part], now_ns, None if eligible is None else eligible[part]
+            )
             # Adapt the batch size, so that little work is discarded when preemption keeps cutting batches short.
             done, batch_size = done + handled, 2 * handled
 
@@ -389,7 +399,9 @@ class SchedulingController:
         if not np.count_nonzero(may_preempt):
             return [len(rows)]
         preemptors, placed_indices = np.flatnonzero(may_preempt), np.append(np.flatnonzero(placed), len(rows))
-        splits: list[int] = np.unique(np.append(placed_indices[np.searchsorted(placed_indices, preemptors)], len(rows))).tolist()
+        splits: list[int] = np.unique(
+            np.append(placed_indices[np.searchsorted(placed_indices, preemptors)], len(rows))
+        ).tolist()
         return splits
 
     def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:

@@ -81,8 +81,12 @@ class Preemptor:
         self._sink = sink
         self._seed = seed
         self._namespace_of = namespace_of
-        self._known_rules = all(kernel_supports(profile) for profile in policy.profiles if profile.post_filter is not None)
-        self._compiled_search = {profile: VictimFinder(profile, state, seed=seed) for profile in policy.profiles} if compiled else {}
+        self._known_rules = all(
+            kernel_supports(profile) for profile in policy.profiles if profile.post_filter is not None
+        )
+        self._compiled_search = (
+            {profile: VictimFinder(profile, state, seed=seed) for profile in policy.profiles} if compiled else {}
+        )
         # By pod row. An entry is valid only while the pod has a nominated node.
         self._nominations: dict[int, _Nomination] = {}
 
@@ -137,8 +141,8 @@ class Preemptor:
         state.nominate(pod, selection.node_row)
         self._nominations[pod] = _Nomination(selection.victims, self._node_status(selection.node_row))
         self._sink.emit(
-            "events", time_ns=now_ns, controller="scheduler", event="Nominated", pod_row=pod, node_row=selection.node_row,
-            detail=f"{len(selection.victims)} have to go",
+            "events", time_ns=now_ns, controller="scheduler", event="Nominated", pod_row=pod,
+            node_row=selection.node_row, detail=f"{len(selection.victims)} have to go",
         )  # fmt: skip
         self._evictor.preempt(selection.victims, f"preempted by {state.pod_name(pod)}", now_ns)
 
@@ -149,12 +153,17 @@ class Preemptor:
         if nominees is not None:
             for pod, node in zip(nominees.pods.rows.tolist(), nominees.node_rows.tolist(), strict=True):
                 node_pods = state.pods_on(node)
-                self._nominations[pod] = _Nomination(node_pods[state.pod_leaving[node_pods] != 0], self._node_status(node))
+                self._nominations[pod] = _Nomination(
+                    node_pods[state.pod_leaving[node_pods] != 0], self._node_status(node)
+                )
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the nominated pods and their victims."""
         nominations = rows.rekey(self._nominations)
-        self._nominations = {pod: nomination._replace(victims=rows.renumber(nomination.victims)) for pod, nomination in nominations.items()}
+        self._nominations = {
+            pod: nomination._replace(victims=rows.renumber(nomination.victims))
+            for pod, nomination in nominations.items()
+        }
 
     def _filter_classes(self, pod_rows: Ints) -> Codes32:
         """Return class numbers, int32[n], that are equal for pods that no filter can distinguish."""
@@ -190,7 +199,9 @@ class Preemptor:
             return ~possible
         bound_rows, pods = np.flatnonzero(state.pod_node >= 0), state.pod_columns(pod_rows)
         profiles = self._policy.profile_indices(pods)
-        class_id, first = number_distinct_rows([pods.priority, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)])
+        class_id, first = number_distinct_rows(
+            [pods.priority, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)]
+        )
         for number, pod in enumerate(first.tolist()):
             members = np.flatnonzero(class_id == number)
             evictable = bound_rows[state.pod_priority[bound_rows] < pods.priority[pod]]
@@ -246,7 +257,8 @@ class Preemptor:
             return None
         placed = snapshot.placed.pods.rows
         return VictimSet(
-            selection.node_row, np.array(sorted(int(placed[victim.row]) for victim in selection.victims), dtype=np.int64)
+            selection.node_row,
+            np.array(sorted(int(placed[victim.row]) for victim in selection.victims), dtype=np.int64),
         )
 
     def _current_budgets(self, now_ns: int) -> tuple[DisruptionBudget, ...]:

@@ -358,7 +358,9 @@ class SchedulingQueue:
         pods = self.pods()
         now_ns = self._clock.now()
         rejections = Counter(plugin for entry in pods for plugin in entry.rejected_by)
-        items = "".join(f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in rejections.most_common())
+        items = "".join(
+            f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in rejections.most_common()
+        )
         rows = "".join(_html_row(entry, now_ns) for entry in pods[:_MAX_HTML_ROWS])
         more = f"<p>and {len(pods) - _MAX_HTML_ROWS:,} more</p>" if len(pods) > _MAX_HTML_ROWS else ""
         head = "".join(f"<th>{name}</th>" for name in ("pod", "queue", "priority", "attempts", "queued", "rejected by"))

@@ -302,7 +302,9 @@ class QueuedScheduler:
         evaluation = self._policy.judge(snapshot, 0, seed=self._seed)
         return self._policy.preempt(snapshot, 0, evaluation, seed=self._seed), snapshot
 
-    def _preempt(self, pod: PodInfo, evaluation: Evaluation, preemption: Preemption, snapshot: SchedulingSnapshot) -> Attempt:
+    def _preempt(
+        self, pod: PodInfo, evaluation: Evaluation, preemption: Preemption, snapshot: SchedulingSnapshot
+    ) -> Attempt:
         node_row = preemption.node_row
         node = self._state.node_names[node_row]
         running = snapshot.placed.pods

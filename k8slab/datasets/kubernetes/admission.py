@@ -80,7 +80,11 @@ class Admission:
         items = self._limits.get(pod.namespace)
         if not items:
             return {}
-        main, init, pod_level = pod.spec.items("containers"), pod.spec.items("initContainers"), pod.spec.inside("resources")
+        main, init, pod_level = (
+            pod.spec.items("containers"),
+            pod.spec.items("initContainers"),
+            pod.spec.inside("resources"),
+        )
         written = AdmittedPod(
             containers=tuple(map(_resources, main)),
             init_containers=tuple(map(_resources, init)),

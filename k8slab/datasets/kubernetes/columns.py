@@ -113,7 +113,11 @@ def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Column
 def _allocatable(node: ApiObject) -> Amounts:
     # The API server defaults allocatable to capacity.
     exact = node.status.quantities("capacity" if node.status.get("allocatable") is None else "allocatable")
-    amounts = {resource: integer_amount(node, resource, value) for resource, value in exact.items() if is_tracked_resource(resource)}
+    amounts = {
+        resource: integer_amount(node, resource, value)
+        for resource, value in exact.items()
+        if is_tracked_resource(resource)
+    }
     return node_gpus(node, amounts)
 
 

@@ -46,7 +46,9 @@ def pod_gpus(pod: ApiObject) -> Amounts:
         annotations.fail(_MILLI, annotations.get(_MILLI), f"milli-GPU per device, 1 to {MILLI_PER_GPU}")
     milli = _integer_annotation(annotations, _MILLI, MILLI_PER_GPU, default=0)
     if count > 1 and milli < MILLI_PER_GPU:
-        annotations.fail(_MILLI, annotations.get(_MILLI), f"{MILLI_PER_GPU}, because a request for {count} GPUs takes whole devices")
+        annotations.fail(
+            _MILLI, annotations.get(_MILLI), f"{MILLI_PER_GPU}, because a request for {count} GPUs takes whole devices"
+        )
     return {GPU: milli * count} if milli * count else {}
 
 

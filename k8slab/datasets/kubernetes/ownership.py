@@ -46,7 +46,11 @@ def _selector(controller: ApiObject) -> Selector | None:
     selector, where = controller.spec.get("selector"), controller.spec.where("selector")
     if selector is None:
         return None
-    return parse_match_labels(selector, where) if controller.kind == "ReplicationController" else parse_selector(selector, where)
+    return (
+        parse_match_labels(selector, where)
+        if controller.kind == "ReplicationController"
+        else parse_selector(selector, where)
+    )
 
 
 def _top_level(dump: Dump, controller: ApiObject) -> ApiObject:

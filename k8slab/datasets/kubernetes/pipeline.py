@@ -132,7 +132,9 @@ def count_pods(pods: Iterable[ApiObject]) -> int:
 
 def raise_no_nodes(dump: Dump) -> Never:
     """Raise the error for a cluster input that has no nodes."""
-    raise InputError(f"{dump.origin}: no nodes in it ({dump.describe_counts()}); expected `kubectl get nodes,pods -A -o json`")
+    raise InputError(
+        f"{dump.origin}: no nodes in it ({dump.describe_counts()}); expected `kubectl get nodes,pods -A -o json`"
+    )
 
 
 def raise_no_pods(dump: Dump, noun: str, remedy: str = "") -> Never:

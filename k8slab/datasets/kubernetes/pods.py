@@ -192,7 +192,9 @@ def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[
 def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *, is_new: bool = False) -> PodSpec:
     """Build a PodSpec. `is_new` means that no API server has merged the pod's label keys into its selectors."""
     affinity = pod.spec.inside("affinity")
-    node, pod_affinity, anti_affinity = (affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity"))
+    node, pod_affinity, anti_affinity = (
+        affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity")
+    )
     return PodSpec(
         node_name=node_name,
         node_selector=tuple(sorted((pod.spec.pairs("nodeSelector") or {}).items())),
@@ -228,7 +230,11 @@ def _pod_term(term: Fields, is_new: bool) -> PodTerm:
     selector = _selector(term, "labelSelector")
     # For a live pod, the API server has already merged these keys into the selector.
     if is_new and selector is not None:
-        selector = (*selector, *_label_key_requirements(term, "matchLabelKeys", "In"), *_label_key_requirements(term, "mismatchLabelKeys", "NotIn"))
+        selector = (
+            *selector,
+            *_label_key_requirements(term, "matchLabelKeys", "In"),
+            *_label_key_requirements(term, "mismatchLabelKeys", "NotIn"),
+        )
     namespaces, namespace_selector = term.texts("namespaces"), _selector(term, "namespaceSelector")
     if not namespaces and namespace_selector is None:
         namespaces = (term.owner.namespace,)

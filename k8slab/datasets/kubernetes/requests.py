@@ -40,7 +40,9 @@ def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
     scored = _rounded(pod, pod_total(pod, defaults=_DEFAULT_REQUESTS, pod_level=False))
     # With pod-level requests, a default applies only to resources that neither the pod nor a container requests.
     unrequested = {resource: default for resource, default in _DEFAULT_REQUESTS.items() if resource not in held}
-    nonzero = _rounded(pod, pod_total(pod, reported=True, defaults=unrequested if _pod_level(pod) else _DEFAULT_REQUESTS))
+    nonzero = _rounded(
+        pod, pod_total(pod, reported=True, defaults=unrequested if _pod_level(pod) else _DEFAULT_REQUESTS)
+    )
     held_amounts = _rounded(pod, held)
     adjusted = []
     for resource in sorted({*request, *held_amounts, *scored} - {PODS}):
@@ -62,7 +64,9 @@ def default_adjustments(named: Container[str]) -> tuple[Adjustment, ...]:
     return tuple(Adjustment(name, nonzero=missing[name], scored=missing[name]) for name in sorted(missing))
 
 
-def pod_total(pod: ApiObject, *, reported: bool = False, defaults: ExactAmounts | None = None, pod_level: bool = True) -> ExactAmounts:
+def pod_total(
+    pod: ApiObject, *, reported: bool = False, defaults: ExactAmounts | None = None, pod_level: bool = True
+) -> ExactAmounts:
     """Return a pod's exact request vector.
 
     reported : include the resources that the kubelet reports
@@ -166,7 +170,11 @@ def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> ExactAmounts:
 
 
 def _rounded(pod: ApiObject, exact: ExactAmounts) -> Amounts:
-    return {resource: integer_amount(pod, resource, value) for resource, value in exact.items() if is_tracked_resource(resource)}
+    return {
+        resource: integer_amount(pod, resource, value)
+        for resource, value in exact.items()
+        if is_tracked_resource(resource)
+    }
 
 
 def _add(total: ExactAmounts, more: ExactAmounts) -> None:

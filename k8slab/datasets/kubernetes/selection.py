@@ -40,7 +40,9 @@ def pending_pods(pods: list[ApiObject], schedulers: Collection[str], report: Rep
     return in_arrival_order(pending)
 
 
-def movable_pods(pods: list[ApiObject], nodes: NodeSource, schedulers: Collection[str], report: Report) -> list[ApiObject]:
+def movable_pods(
+    pods: list[ApiObject], nodes: NodeSource, schedulers: Collection[str], report: Report
+) -> list[ApiObject]:
     """Return the running pods that could run on another node, in arrival order."""
     movable = []
     for pod in pods:

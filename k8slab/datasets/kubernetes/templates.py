@@ -69,7 +69,9 @@ def daemon_nodes(pod: ApiObject, nodes: NodeSource) -> list[str]:
     selector = tuple(Requirement(key, "In", (value,)) for key, value in parsed.spec.node_selector)
     eligible = selector_mask(selector, nodes.labels, len(nodes.names))
     eligible &= node_terms_mask(parsed.spec.node_required, nodes.labels, nodes.names)
-    tolerated = [not any_untolerated((t for t in taints if t.hard), parsed.tolerations) for taints in nodes.taints.values]
+    tolerated = [
+        not any_untolerated((t for t in taints if t.hard), parsed.tolerations) for taints in nodes.taints.values
+    ]
     eligible &= np.array([*tolerated, True])[nodes.taints.codes]
     return [name for name in nodes.names.take(np.flatnonzero(eligible)) if node_of(pod) in ("", name)]
 
@@ -108,7 +110,11 @@ def _settings(pod: ApiObject) -> Iterator[tuple[Any, ...]]:
     parsed = PodReader().read(pod)
     yield from _leaves(pod.labels, ("labels",))
     yield from (("port", port) for port in parsed.spec.ports)
-    yield from (("toleration", toleration) for toleration in parsed.tolerations if not toleration.key.startswith("node.kubernetes.io/"))
+    yield from (
+        ("toleration", toleration)
+        for toleration in parsed.tolerations
+        if not toleration.key.startswith("node.kubernetes.io/")
+    )
     yield from effective_requests(pod.spec.inside("resources")).items()
     yield "schedulerName", scheduler_of(pod)
     for key in ("nodeSelector", "affinity", "topologySpreadConstraints", "priorityClassName", "runtimeClassName"):

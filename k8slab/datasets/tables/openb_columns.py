@@ -22,7 +22,9 @@ def read_gpu_requests(reader: FrameReader) -> Ints:
     _reject_rows(reader, "gpu_milli", milli, milli > 1000, "milli-GPU per device, 1000 or less")
     _reject_rows(reader, "num_gpu", gpus, gpus > 2**20, "a number of GPUs")
     _reject_rows(reader, "num_gpu", gpus, (gpus > 0) & (milli == 0), "0, or milli-GPU per device in gpu_milli")
-    _reject_rows(reader, "gpu_milli", milli, (gpus > 1) & (milli < 1000), "1000: a pod with several GPUs takes them whole")
+    _reject_rows(
+        reader, "gpu_milli", milli, (gpus > 1) & (milli < 1000), "1000: a pod with several GPUs takes them whole"
+    )
     return gpus * milli
 
 

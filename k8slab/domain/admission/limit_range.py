@@ -63,11 +63,17 @@ def violations(pod: AdmittedPod, item: LimitRangeItem) -> list[str]:
     """Return a message for each of the item's bounds that the pod violates. Apply defaults first."""
     if item.type == "Container":
         containers = (*pod.containers, *pod.init_containers)
-        return [message for container in containers for message in _bound_violations(container.requests, container.limits, item)]
+        return [
+            message
+            for container in containers
+            for message in _bound_violations(container.requests, container.limits, item)
+        ]
     if item.type == "Pod":
         # Count only what the containers specify, without pod overhead or amounts allocated by a resize.
         without_overhead = replace(pod, overhead={})
-        return list(_bound_violations(pod_requests(without_overhead, in_place_resize=False), pod_limits(without_overhead), item))
+        return list(
+            _bound_violations(pod_requests(without_overhead, in_place_resize=False), pod_limits(without_overhead), item)
+        )
     return []
 
 

@@ -126,7 +126,9 @@ def budget_status(
         for pod in pods
     )
     allowed = max(0, healthy - desired) if expected > 0 else 0
-    return BudgetStatus(allowed, healthy, desired, expected, disrupted, "SufficientPods" if allowed else "InsufficientPods")
+    return BudgetStatus(
+        allowed, healthy, desired, expected, disrupted, "SufficientPods" if allowed else "InsufficientPods"
+    )
 
 
 def expected_and_desired(spec: BudgetSpec, pods: Sequence[BudgetPod], scales: Mapping[str, int]) -> tuple[int, int]:

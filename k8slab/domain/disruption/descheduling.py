@@ -75,7 +75,8 @@ def _always_evict(pod: int, node: int) -> bool:
 
 
 def low_node_utilization(
-    nodes: Sequence[NodeUsage], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0, evict: Evict = _always_evict
+    nodes: Sequence[NodeUsage], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0,
+    evict: Evict = _always_evict
 ) -> list[tuple[int, int]]:
     """Evict pods from nodes above any target, while the nodes under all thresholds have capacity.
 
@@ -139,7 +140,9 @@ def _evict_from_nodes(
         for pod in eviction_order(node.pods):
             if not should_continue(node, used) or min(free, default=0.0) <= 0:
                 break
-            if all(any_untolerated(node_taints, pod.tolerations) for node_taints in taints) or not evict(pod.pod, node.node):
+            if all(any_untolerated(node_taints, pod.tolerations) for node_taints in taints) or not evict(
+                pod.pod, node.node
+            ):
                 continue
             victims.append((pod.pod, node.node))
             for r, amount in enumerate(pod.request):

@@ -128,12 +128,16 @@ def step(probe: Probe, worker: ProbeWorker, observation: ProbeObservation) -> Pr
         return replace(worker, state=ProbeResult.FAILURE, ended=ended)
     if observation.deleting and probe.kind is not ProbeKind.READINESS:
         return replace(worker, state=ProbeResult.SUCCESS, ended=True)
-    if observation.container_age_seconds < probe.initial_delay_seconds or observation.started == (probe.kind is ProbeKind.STARTUP):
+    if observation.container_age_seconds < probe.initial_delay_seconds or observation.started == (
+        probe.kind is ProbeKind.STARTUP
+    ):
         return worker
     if observation.result is None:
         return worker
     # An Unknown result counts as a failure, so that the container is not mistaken for healthy.
-    return _record_result(probe, worker, ProbeResult.SUCCESS if observation.result is ProbeResult.SUCCESS else ProbeResult.FAILURE)
+    return _record_result(
+        probe, worker, ProbeResult.SUCCESS if observation.result is ProbeResult.SUCCESS else ProbeResult.FAILURE
+    )
 
 
 def _record_result(probe: Probe, worker: ProbeWorker, result: ProbeResult) -> ProbeWorker:

@@ -20,4 +20,6 @@ GUARANTEED: Final = "Guaranteed"
 # A pod's spec.schedulerName, unless that is "default-scheduler".
 SCHEDULER_NAME: Final = "k8slab.io/scheduler-name"
 # Pod properties that are stored as labels. A pod with only these has no labels in the real cluster.
-POD_ANNOTATION_LABELS: Final = frozenset({SAFE_TO_EVICT, LOCAL_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS, SCHEDULER_NAME})
+POD_ANNOTATION_LABELS: Final = frozenset(
+    {SAFE_TO_EVICT, LOCAL_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS, SCHEDULER_NAME}
+)

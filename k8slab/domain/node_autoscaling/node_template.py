@@ -53,14 +53,20 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
     names = [f"{template.name}#{number}" for number, template in enumerate(templates)]
     new_labels = [{HOSTNAME: name, **template.labels} for name, template in zip(names, templates, strict=True)]
     labels = {
-        key: (nodes.labels.get(key) or Codes.none(count)).joined(Codes.of([template.get(key) for template in new_labels]))
+        key: (nodes.labels.get(key) or Codes.none(count)).joined(
+            Codes.of([template.get(key) for template in new_labels])
+        )
         for key in dict.fromkeys([*nodes.labels, *(key for template in new_labels for key in template)])
     }
     return NodeColumns(
         schema=nodes.schema,
         names=Names([*nodes.names, *names]),
-        allocatable=np.concatenate([nodes.allocatable, empty, *(template.allocatable[:, None] for template in templates)], axis=1),
-        requested=np.concatenate([nodes.requested, empty, *(template.overhead[:, None] for template in templates)], axis=1),
+        allocatable=np.concatenate(
+            [nodes.allocatable, empty, *(template.allocatable[:, None] for template in templates)], axis=1
+        ),
+        requested=np.concatenate(
+            [nodes.requested, empty, *(template.overhead[:, None] for template in templates)], axis=1
+        ),
         alive=np.concatenate([nodes.alive, np.ones(added, dtype=np.bool_)]),
         state=np.concatenate([nodes.state, np.zeros(added, dtype=np.int8)]),
         taints=nodes.taints.joined(Codes.of([template.taints for template in templates])),

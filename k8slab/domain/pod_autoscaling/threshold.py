@@ -73,5 +73,7 @@ def next_to_remove(replicas: Sequence[Pod]) -> Pod | None:
 
     Among pods of equal age, the last one in the sequence is chosen.
     """
-    ranked = [(pod.phase is not PodPhase.RUNNING, to_ns(pod.created_at), position) for position, pod in enumerate(replicas)]
+    ranked = [
+        (pod.phase is not PodPhase.RUNNING, to_ns(pod.created_at), position) for position, pod in enumerate(replicas)
+    ]
     return replicas[max(ranked)[2]] if ranked else None

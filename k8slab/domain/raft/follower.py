@@ -31,7 +31,9 @@ def handle_append(raft: Raft, message: Message) -> None:
         hint, hint_term = log.find_conflict_by_term(hint, message.log_term)
     elif hint == message.index:
         hint -= 1  # The entry at this index is known to conflict.
-    raft.reply(Message("append_resp", self_id, message.source, raft.term, message.index, hint_term, reject=True, hint=hint))
+    raft.reply(
+        Message("append_resp", self_id, message.source, raft.term, message.index, hint_term, reject=True, hint=hint)
+    )
 
 
 def handle_heartbeat(raft: Raft, message: Message) -> None:

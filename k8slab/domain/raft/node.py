@@ -281,7 +281,9 @@ class RaftNode:
         message, self_id = envelope.message, self.raft.member_id
         label = f"{message.kind} from {message.source!r}"
         if envelope.cluster != self.cluster:
-            raise ForeignMessage(f"{label} belongs to cluster {envelope.cluster!r}, but {self_id!r} is in {self.cluster!r}")
+            raise ForeignMessage(
+                f"{label} belongs to cluster {envelope.cluster!r}, but {self_id!r} is in {self.cluster!r}"
+            )
         if message.target != self_id:
             raise ForeignMessage(f"{label} is addressed to {message.target!r}, but was delivered to {self_id!r}")
         known = self.raft.tracker.progress
@@ -345,7 +347,9 @@ class RaftNode:
         self._given = ready.hard_state if ready.hard_state is not None else self._given
         expected = (self._given, log.last_index, log.last_term)
         if actual != expected:
-            raise self._stop(f"its store is inconsistent: expected {_format_tail(*expected)}; found {_format_tail(*actual)}")
+            raise self._stop(
+                f"its store is inconsistent: expected {_format_tail(*expected)}; found {_format_tail(*actual)}"
+            )
 
     def _apply(self, entry: Entry) -> None:
         if isinstance(entry.data, MembershipChange):

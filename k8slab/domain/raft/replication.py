@@ -68,7 +68,9 @@ def send_append(raft: Raft, target: MemberId, *, send_if_empty: bool = True) -> 
     entries = _next_entries(raft, progress)
     if not entries and not send_if_empty:
         return False
-    raft.messages.append(Message("append", raft.member_id, target, raft.term, prev_index, log_term, entries, log.committed))
+    raft.messages.append(
+        Message("append", raft.member_id, target, raft.term, prev_index, log_term, entries, log.committed)
+    )
     # Skip computing sizes unless there is a limit.
     limited = raft.config.max_inflight_bytes < NO_LIMIT
     progress.record_append(len(entries), total_payload_size(entries, raft.config.payload_bytes) if limited else 0)

@@ -194,7 +194,9 @@ def _scores(evaluation: Evaluation, nodes: NodeColumns) -> Json:
     from k8slab.policies.profile import VOLUME_SCORES
 
     # The volume plugins are in the profile, but are skipped for pods without volumes.
-    weights = {name: _int_if_integral(weight) for name, weight in zip(evaluation.scores, evaluation.weights, strict=True)}
+    weights = {
+        name: _int_if_integral(weight) for name, weight in zip(evaluation.scores, evaluation.weights, strict=True)
+    }
     active_plugins = [index for index, active in enumerate(evaluation.took_part) if active]
     skipped = set(weights) - {evaluation.scores[index] for index in active_plugins}
     rows = [row for row in range(len(nodes)) if evaluation.feasible[row]]

@@ -106,7 +106,9 @@ def reproduce_fgd(
         return result.of([journal.finished[key] for key in keys])
 
 
-def _run_all(keys: list[Key], loaded: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar) -> None:
+def _run_all(
+    keys: list[Key], loaded: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar
+) -> None:
     """Execute the runs in groups by trace and seed, because each group shares one arrival order."""
     groups: dict[tuple[str, int], list[Key]] = {}
     for key in keys:

@@ -72,7 +72,9 @@ class FgdRun:
         """Return the final idle milli-GPU per fragmentation class; see `kernels.scheduling.gpu.CLASSES`."""
         nodes, sums, node_sums = self.nodes, np.zeros(len(kernels.CLASSES)), np.zeros(len(kernels.CLASSES))
         for i in range(len(nodes.cpu)):
-            kernels.fragment(nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, node_sums)
+            kernels.fragment(
+                nodes.cpu[i], nodes.milli[i], nodes.devices[i], nodes.model[i], self.trace.typical, node_sums
+            )
             sums += node_sums
         return dict(zip(kernels.CLASSES, sums.tolist(), strict=True))
 

@@ -379,7 +379,10 @@ def _named_variants(autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscaler
         variants = {str(name): _as_tuple(autoscaler) for name, autoscaler in autoscalers.items()}
     else:
         autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers or lists of them, or a dict of them by name")
-        names = [" + ".join(getattr(autoscaler, "name", repr(autoscaler)) for autoscaler in _as_tuple(variant)) for variant in autoscalers]
+        names = [
+            " + ".join(getattr(autoscaler, "name", repr(autoscaler)) for autoscaler in _as_tuple(variant))
+            for variant in autoscalers
+        ]
         for name in names:
             if names.count(name) > 1:
                 raise InputError(f"two autoscalers are named {name!r}; use unique names, or pass a dict by name")
@@ -396,7 +399,9 @@ def _as_tuple(autoscaler: Autoscalers) -> tuple[Any, ...]:
 def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> Simulation:
     """Return the simulation with these autoscalers, on its own cluster or on their groups' initial nodes."""
     scales_nodes = any(hasattr(autoscaler, "groups") for autoscaler in autoscalers)
-    kept = tuple(autoscaler for autoscaler in simulation.autoscalers if not (scales_nodes and hasattr(autoscaler, "groups")))
+    kept = tuple(
+        autoscaler for autoscaler in simulation.autoscalers if not (scales_nodes and hasattr(autoscaler, "groups"))
+    )
     groups: list[Any] = [group for autoscaler in (*kept, *autoscalers) for group in getattr(autoscaler, "groups", ())]
     if not groups:
         type_names = ", ".join(type(autoscaler).__name__ for autoscaler in autoscalers) or "none"

@@ -247,8 +247,8 @@ class _DrainSimulator:
             batch = part[use_kernel[part]]
             failed = np.empty(len(batch), dtype=np.int64)
             simulate_each_drain(
-                nodes[batch], head, next_pod, classes, feasibility.request, feasibility.matrix(), free, feasibility.is_open(), target,
-                failed,
+                nodes[batch], head, next_pod, classes, feasibility.request, feasibility.matrix(), free,
+                feasibility.is_open(), target, failed,
             )  # fmt: skip
             unplaced[batch] = failed
             for index in part[~use_kernel[part]].tolist():

@@ -84,7 +84,8 @@ class Soak:
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><td>{failure.seed}</td><td>{escape(failure.rule)}</td><td>{escape(failure.text)}</td></tr>" for failure in self.broken
+            f"<tr><td>{failure.seed}</td><td>{escape(failure.rule)}</td><td>{escape(failure.text)}</td></tr>"
+            for failure in self.broken
         )
         table = f"<table><tr><th>seed</th><th>rule</th><th>description</th></tr>{rows}</table>" if rows else ""
         return f"<p>{escape(str(self))}</p>{table}"
@@ -127,7 +128,9 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
     if schedules < 1 or seed < 0:
         raise InputError(f"schedules={schedules}, seed={seed}: expected schedules >= 1 and seed >= 0")
     TRIALS.check(schedules, "schedules")
-    blocks = [range(first, min(first + _BLOCK_SIZE, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK_SIZE)]
+    blocks = [
+        range(first, min(first + _BLOCK_SIZE, seed + schedules)) for first in range(seed, seed + schedules, _BLOCK_SIZE)
+    ]
     total = Soak(seed, 0, 0, 0, 0, 0, 0, ())
     with progress_bar("fault schedules", schedules, show=progress) as bar:
         try:

@@ -39,7 +39,9 @@ def run_counterfactual(
     until_ns, runs = base.until_ns, 2 * seeds - 1
     span = f"{until_ns}ns"
     label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
-    tasks = [(variant, variant.seed + offset) for offset in range(1, seeds) for variant in (base.simulation, alternative)]
+    tasks = [
+        (variant, variant.seed + offset) for offset in range(1, seeds) for variant in (base.simulation, alternative)
+    ]
 
     def run_task(task: tuple[Simulation, int]) -> Metrics:
         simulation, seed = task
@@ -93,7 +95,9 @@ class Counterfactual:
 
     def _values(self) -> tuple[list[str], Floats, Floats]:
         """Return the metrics common to all runs, and their base and other values as float64[metrics, seeds]."""
-        names = [name for name in self.pairs[0][0] if all(name in first and name in second for first, second in self.pairs)]
+        names = [
+            name for name in self.pairs[0][0] if all(name in first and name in second for first, second in self.pairs)
+        ]
         base, other = (
             np.array([[pair[side][name][0] for pair in self.pairs] for name in names], dtype=np.float64)
             for side in (0, 1)

@@ -228,7 +228,10 @@ class Run:
             "pods_ended": (int((history.ended_ns < NEVER).sum()), "count"),
             "pods_never_placed": (int((arrived & (history.bound_ns == NEVER)).sum()), "count"),
             "restarts": (int(history.restarts.sum()), "count"),
-            "pods_evicted": (sum(self._count_events("healing", "action", action) for action in ("evict", "preempt")), "count"),
+            "pods_evicted": (
+                sum(self._count_events("healing", "action", action) for action in ("evict", "preempt")),
+                "count",
+            ),
             "attempts": (self._world.scheduler.attempts, "count"),
         }
 
@@ -408,7 +411,9 @@ class Run:
         simulation = self.simulation
         inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
         notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
-        return tuple(dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))]))
+        return tuple(
+            dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))])
+        )
 
     def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
         """Write the report as a self-contained HTML file.

@@ -314,7 +314,9 @@ class _Reader:
             # A temporary Deployment validates the keys, so that streams and workloads follow the same rules.
             template = self.build(Deployment, {**table, "name": "pods"}, where)
             schema = ResourceSchema.of(template.requests)
-            vector = schema.vector({"pods": 1, **{name: amount(name, value) for name, value in template.requests.items()}})
+            vector = schema.vector(
+                {"pods": 1, **{name: amount(name, value) for name, value in template.requests.items()}}
+            )
             tolerated = parse_tolerations(",".join(template.tolerations))
             return Workload.of(
                 ["shape"], vector[None], schema, priority=[template.priority],
@@ -351,7 +353,8 @@ class _Reader:
         """Read the [[namespace]] tables, with their `quotas` and `limits`."""
         return [
             self.build(
-                Namespace, table, where, quotas=partial(self.build_each, Quota), limits=partial(self.build_each, LimitRange)
+                Namespace, table, where, quotas=partial(self.build_each, Quota),
+                limits=partial(self.build_each, LimitRange)
             )
             for table, where in self.tables(settings, "namespace")
         ]
@@ -379,7 +382,8 @@ class _Reader:
         return str(name)
 
     def build(
-        self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (), **converters: Callable[[Any, str], Any]
+        self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (),
+        **converters: Callable[[Any, str], Any]
     ) -> Any:
         """Build a dataclass from the keys of a table. `converters` maps keys to functions that parse their values."""
         assert is_dataclass(kind), f"{kind} has no fields to read"

@@ -157,7 +157,10 @@ class Simulation:
         world = self._build_world(until_ns)
         started = time.perf_counter()
         show_bar = progress is not False and not callable(progress)
-        with progress_bar(f"simulating {format_duration(until_ns)}", until_ns, show=show_bar) as bar, _interrupt_event() as stop:
+        with (
+            progress_bar(f"simulating {format_duration(until_ns)}", until_ns, show=show_bar) as bar,
+            _interrupt_event() as stop,
+        ):
             report_progress = progress if callable(progress) else bar.set_completed
 
             def on_step(at_ns: int) -> None:

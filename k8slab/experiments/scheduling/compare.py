@@ -123,7 +123,9 @@ def compare(
     all_seeds, reference = checked_seeds(seeds), _choose_baseline(baseline, chosen)
     _check_runnable(cluster, workload, workers)
     total = len(chosen) * len(all_seeds)
-    runner = Runner(cluster, workload, _checked_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total)
+    runner = Runner(
+        cluster, workload, _checked_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total
+    )
     current = _current_metrics(runner)
     runs: dict[Task, Measurement] = {}
 

@@ -201,10 +201,20 @@ class Comparison:
             wide = self._paired[metric_name]
             if len(wide) == 0:
                 continue
-            reference = wide[name].to_numpy(float) if current is None else np.full(len(wide), float(current[metric_name]))
+            reference = (
+                wide[name].to_numpy(float) if current is None else np.full(len(wide), float(current[metric_name]))
+            )
             results = statistics.paired_differences(wide[others].to_numpy(float).T, reference, exact=exact)
             rows += [
-                (other, name, metric_name, *_rounded(gap.interval), round(gap.p_value, 6), gap.distinguishable, gap.verdict)
+                (
+                    other,
+                    name,
+                    metric_name,
+                    *_rounded(gap.interval),
+                    round(gap.p_value, 6),
+                    gap.distinguishable,
+                    gap.verdict,
+                )
                 for other, gap in zip(others, results, strict=True)
             ]
         return pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS))

@@ -139,7 +139,9 @@ class PodConstraints:
         spec = self._spec
         if spec.gates:
             description = f"[{' '.join(spec.gates)}]"
-            gates = Constraint("scheduling gates", spec.gates, description, f"its scheduling gates {description} were removed")
+            gates = Constraint(
+                "scheduling gates", spec.gates, description, f"its scheduling gates {description} were removed"
+            )
             self.rows[gates] = np.flatnonzero(self._nodes.alive)
             yield gates
         if spec.node_name and self._filter(NodeName) is not None:
@@ -151,7 +153,9 @@ class PodConstraints:
             return
         for key, value in spec.node_selector:
             description = f"{key}={value}"
-            yield Constraint("node selector", (key, value), description, f"its node selector did not require {description}")
+            yield Constraint(
+                "node selector", (key, value), description, f"its node selector did not require {description}"
+            )
         if spec.node_required is not None:
             yield Constraint("node affinity", True, "required", "it had no required node affinity")
         if plugin.added_required is not None:
@@ -199,7 +203,9 @@ class PodConstraints:
         rejected = np.logical_or.reduce([np.zeros_like(nodes.alive), *(failure.nodes for failure in failures)])
         masks = [(taint, rejected & (nodes.state == state)) for state, taint in TAINT_BY_STATE.items()]
         for code, taints in enumerate(nodes.taints.values if self._filter(TaintToleration) is not None else ()):
-            blocking = [taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in tolerations)]
+            blocking = [
+                taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in tolerations)
+            ]
             masks += [(taint, nodes.taints.codes == code) for taint in blocking]
         for taint, mask in masks:
             rows = np.flatnonzero(mask & nodes.alive)
@@ -216,7 +222,9 @@ class PodConstraints:
         for term in dict.fromkeys(term for spec in specs for term in spec.anti_affinity):
             if self._matches_pod(term):
                 owners = _pods_with_term(self.placed.pods, term)
-                nominee_rows = [row for row in _pods_with_term(nominees, term) if nominees.names[row] != self._pods.names[0]]
+                nominee_rows = [
+                    row for row in _pods_with_term(nominees, term) if nominees.names[row] != self._pods.names[0]
+                ]
                 self.matched_by_nominated |= bool(nominee_rows)
                 names = [self.placed.pods.names[row] for row in owners] + [nominees.names[row] for row in nominee_rows]
                 if names:

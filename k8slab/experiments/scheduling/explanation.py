@@ -207,7 +207,9 @@ def find_eviction(placement: Placement, row: int) -> Eviction | None:
     return next((e for e in placement.evictions if not e.bound and e.row == row), None)
 
 
-def _replay_preemption(placement: Placement, snapshot: SchedulingSnapshot, row: int, evaluation: Evaluation) -> Preemption | None:
+def _replay_preemption(
+    placement: Placement, snapshot: SchedulingSnapshot, row: int, evaluation: Evaluation
+) -> Preemption | None:
     """Replay the policy's post_filter. Return None if it did not run for this pod."""
     if evaluation.chosen >= 0 or evaluation.gate or placement.policy.for_pod(snapshot.pods, row).post_filter is None:
         return None
@@ -231,7 +233,9 @@ def _node_frame(evaluation: Evaluation, names: Any) -> pd.DataFrame:
         scored = feasible & evaluation.took_part[index]
         columns[f"{plugin}:raw"] = np.where(scored, evaluation.raw[index], np.nan)
         columns[f"{plugin}:normalized"] = np.where(scored, evaluation.normalized[index], np.nan)
-        columns[f"{plugin}:weighted"] = np.where(scored, evaluation.weights[index] * evaluation.normalized[index], np.nan)
+        columns[f"{plugin}:weighted"] = np.where(
+            scored, evaluation.weights[index] * evaluation.normalized[index], np.nan
+        )
     return pd.DataFrame(columns)
 
 
@@ -360,7 +364,12 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
     for placement, evaluation, node in ((first, first_eval, second_node), (second, second_eval, first_node)):
         if node >= 0 and evaluation.looked_at is not None and not evaluation.looked_at[node]:
             return None, f"{placement.policy.name} found enough feasible nodes before it reached the other node"
-    if first_node < 0 or second_node < 0 or not first_eval.feasible[second_node] or not second_eval.feasible[first_node]:
+    if (
+        first_node < 0
+        or second_node < 0
+        or not first_eval.feasible[second_node]
+        or not second_eval.feasible[first_node]
+    ):
         return None, "a filter of one policy rejected the node that the other chose"
 
     def leads(evaluation: Evaluation) -> dict[str, float]:
@@ -368,7 +377,10 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
         return dict(zip(evaluation.scores, lead.tolist(), strict=True))
 
     first_leads, second_leads = leads(first_eval), leads(second_eval)
-    if first_eval.total[first_node] == first_eval.total[second_node] and second_eval.total[first_node] == second_eval.total[second_node]:
+    if (
+        first_eval.total[first_node] == first_eval.total[second_node]
+        and second_eval.total[first_node] == second_eval.total[second_node]
+    ):
         return None, "both policies scored these nodes equally, so the tie-breaking rule or the seed decided"
     change = {name: first_leads.get(name, 0.0) - second_leads.get(name, 0.0) for name in (*first_leads, *second_leads)}
     plugin = max(change, key=lambda name: change[name])

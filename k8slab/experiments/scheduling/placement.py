@@ -140,7 +140,8 @@ def schedule(
         report = progress if callable(progress) else bar.set_completed
         return place_columns(
             cluster, workload, chosen, build_columns(cluster, workload, arrival),
-            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, departs_at=departs_at, gpu_model=gpu_model,
+            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, departs_at=departs_at,
+            gpu_model=gpu_model,
         )  # fmt: skip
 
 
@@ -215,7 +216,9 @@ def check_inputs(cluster: object, workload: object) -> None:
 def build_columns(cluster: Cluster, workload: Workload, order: Ints | None = None) -> tuple[NodeColumns, PodColumns]:
     """Build the node and pod columns that a policy reads, over the resources of both inputs."""
     schema = cluster.schema.union(workload.schema)
-    nodes = replace(_with_host_names_if_needed(cluster, workload).new_state(schema).node_columns(), arrays=cluster.arrays)
+    nodes = replace(
+        _with_host_names_if_needed(cluster, workload).new_state(schema).node_columns(), arrays=cluster.arrays
+    )
     return nodes, workload.columns(schema, order)
 
 
@@ -403,7 +406,9 @@ class Placement:
         node_rows = self.node_rows.copy()
         for eviction in self.evictions:
             if eviction.by < number:
-                charge_budgets(snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row))
+                charge_budgets(
+                    snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
+                )
                 snapshot.clear_lower_nominations(eviction.node_row, int(self._pods.priority[self.arrival[eviction.by]]))
                 if eviction.bound:
                     snapshot.evict(eviction.row)

@@ -166,7 +166,10 @@ def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, do
     """
     requests = placement.workload.with_schema(placement.schema).requests[:, rows][placement.arrival]
     placed = (placement.node_rows[placement.arrival] >= 0)[:, None]
-    arrived, allocation = np.zeros(len(requests) + 1, dtype=np.int64), np.zeros((len(requests) + 1, len(capacity)), dtype=np.int64)
+    arrived, allocation = (
+        np.zeros(len(requests) + 1, dtype=np.int64),
+        np.zeros((len(requests) + 1, len(capacity)), dtype=np.int64),
+    )
     np.cumsum(requests[:, dominant_row], out=arrived[1:])
     allocation[1:] = requests * placed
     if placement.departures is not None:

@@ -59,7 +59,10 @@ class RelaxedPod:
         kinds = ("node name", "node selector", "node affinity", "added node affinity", "host port", "anti-affinity")
         independent = self.constraints.of_kind(*kinds, "request", "pods")
         self.evaluate([self._all_constraints - {item} for item in independent])
-        rejections = {item: np.flatnonzero(self.nodes.alive & ~self.feasible_nodes(self._all_constraints - {item})) for item in independent}
+        rejections = {
+            item: np.flatnonzero(self.nodes.alive & ~self.feasible_nodes(self._all_constraints - {item}))
+            for item in independent
+        }
         for item in self.constraints.of_kind("gpu model"):
             # On a node with no free GPU capacity the relaxed request is zero, so the GPU model does not matter.
             rejected = self._has_free_gpu & ~has_accepted_model(self.nodes, self.pods, 0)
@@ -74,7 +77,9 @@ class RelaxedPod:
         custom = self.constraints.of_kind("filter")
         if not custom or not len(rows):
             return
-        reductions = np.where(np.array([name == PODS for name in self.nodes.schema.names])[:, None], 0, self.reductions[:, rows])
+        reductions = np.where(
+            np.array([name == PODS for name in self.nodes.schema.names])[:, None], 0, self.reductions[:, rows]
+        )
         distinct, variant_of = np.unique(reductions, axis=1, return_inverse=True)
         copies = self._copies(distinct.shape[1])
         plugins = [self._policy.filters[item.value] for item in custom]
@@ -83,7 +88,9 @@ class RelaxedPod:
             rejected = np.zeros(len(self.nodes), dtype=np.bool_)
             for variant in range(distinct.shape[1]):
                 variant_rows = rows[variant_of.reshape(-1) == variant]
-                rejected[variant_rows] = ~FilterResult.compute((plugin,), Decision.on(snapshot, variant)).feasible[variant_rows]
+                rejected[variant_rows] = ~FilterResult.compute((plugin,), Decision.on(snapshot, variant)).feasible[
+                    variant_rows
+                ]
             yield item, np.flatnonzero(rejected)
 
     @cached_property
@@ -132,7 +139,9 @@ class RelaxedPod:
         matching = placed.pods.namespaces.equals(self.pods.namespaces[0] or "")
         if self.pods.spec(0).spread:
             labels = placed.pods.labels
-            matching &= np.logical_or.reduce([selector_mask(item.selector, labels, len(matching)) for item in constraints])
+            matching &= np.logical_or.reduce(
+                [selector_mask(item.selector, labels, len(matching)) for item in constraints]
+            )
         # The selector of a default constraint is not known here, so any pod in the namespace may match.
         return np.unique(placed.node_rows[matching])
 
@@ -320,7 +329,9 @@ def concat_pods(first: PodColumns, second: PodColumns) -> PodColumns:
         namespaces=first.namespaces.joined(second.namespaces),
         tolerations=first.tolerations.joined(second.tolerations),
         priority=np.concatenate([first.priority, second.priority]),
-        labels={key: label_column(first, key).joined(label_column(second, key)) for key in {**first.labels, **second.labels}},
+        labels={
+            key: label_column(first, key).joined(label_column(second, key)) for key in {**first.labels, **second.labels}
+        },
         specs=first.specs.joined(second.specs),
         leaving=np.concatenate([first.leaving, second.leaving]),
         started_ns=np.concatenate([first.started_ns, second.started_ns]),
@@ -344,7 +355,10 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
     placed = PlacedPods(
         concat_pods(parts[0].pods, parts[1].pods),
         np.concatenate([part.node_rows for part in parts]),
-        table and DeviceAllocations(*(np.concatenate(columns) for columns in zip(*(part.devices for part in parts), strict=True))),
+        table
+        and DeviceAllocations(
+            *(np.concatenate(columns) for columns in zip(*(part.devices for part in parts), strict=True))
+        ),
     )
     nominees = [(row, node) for node in snapshot.nominating_nodes(pod) for row in snapshot.nominated_to(node, pod)]
     rows, node_rows = np.array(nominees, dtype=np.int64).reshape(-1, 2).T

@@ -192,8 +192,9 @@ class SmallestChange:
 def smallest_change(policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> SmallestChange:
     """Return all smallest sets of constraints to relax so that the pod in row `pod` of `pods` fits a node.
 
-    `Constraint` defines what relaxing means. Sets of up to `MAX_CONSTRAINTS` constraints are tried. The other rows of `pods` are
-    ignored, no pod is preempted, and the inputs are not modified. Raises PluginError if a custom plugin fails.
+    `Constraint` defines what relaxing means. Sets of up to `MAX_CONSTRAINTS` constraints are tried. The other rows of
+    `pods` are ignored, no pod is preempted, and the inputs are not modified. Raises PluginError if a custom plugin
+    fails.
     """
     return _RelaxationSearch(RelaxedPod(policy.for_pod(pods, pod), nodes, pods, pod)).run(policy.name)
 
@@ -269,7 +270,9 @@ class _RelaxationSearch:
         for item, rows in self._relaxed.rejections.items():
             for row in rows.tolist():
                 blockers[row].add(item)
-        candidates = np.array([row for row in self._live_rows.tolist() if len(blockers[row]) <= MAX_CONSTRAINTS], dtype=np.int64)
+        candidates = np.array(
+            [row for row in self._live_rows.tolist() if len(blockers[row]) <= MAX_CONSTRAINTS], dtype=np.int64
+        )
         for item, rows in self._relaxed.custom_filter_rejections(candidates):
             for row in rows.tolist():
                 blockers[row].add(item)
@@ -325,7 +328,9 @@ class _RelaxationSearch:
         return list(candidates), complete
 
     def _sets(self, size: int) -> Iterator[Relaxation]:
-        for required in sorted(self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))):
+        for required in sorted(
+            self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))
+        ):
             if len(required) <= size:
                 others = [item for item in self._extras if item not in required]
                 yield from (required.union(extra) for extra in combinations(others, size - len(required)))

@@ -136,7 +136,9 @@ class WhatIf:
 
     def _repr_html_(self) -> str:
         first = next(iter(self.placements))
-        caption = f"<p>{len(self)} variants; <code>moved</code> counts pods whose node differs from {escape(first)}.</p>"
+        caption = (
+            f"<p>{len(self)} variants; <code>moved</code> counts pods whose node differs from {escape(first)}.</p>"
+        )
         table: str = self.frame.to_html(index=False, float_format=lambda value: f"{value:.1f}")
         return caption + table
 

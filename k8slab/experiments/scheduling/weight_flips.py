@@ -55,7 +55,9 @@ def weight_flips(
         if not 0 <= factor < np.inf:
             raise InputError(f"weight factor {factor!r}: expected a number, 0 or more")
     profiles = placement.policy.profiles
-    scores = list(dict.fromkeys((score.name, float(weight)) for profile in profiles for score, weight in profile.scores))
+    scores = list(
+        dict.fromkeys((score.name, float(weight)) for profile in profiles for score, weight in profile.scores)
+    )
     names = [name for name, _ in scores]
     flips = np.zeros((len(names), len(factors)), dtype=np.int64)
     decisions = 0

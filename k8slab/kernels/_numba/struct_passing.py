@@ -146,7 +146,10 @@ class _FieldTyping(AttributeTemplate):
 @lower_getattr_generic(TupleRef)
 def _lower_field(context: Any, builder: Any, ref_type: Any, address: Any, name: str) -> Any:
     k = ref_type.tuple_type.fields.index(name)
-    field_type, field_address = ref_type.tuple_type[k], _offset_address(builder, address, _field_offsets(context, ref_type.tuple_type)[0][k])
+    field_type, field_address = (
+        ref_type.tuple_type[k],
+        _offset_address(builder, address, _field_offsets(context, ref_type.tuple_type)[0][k]),
+    )
     if isinstance(field_type, types.BaseNamedTuple):
         return field_address
     return impl_ret_borrowed(context, builder, field_type, _read(context, builder, field_type, field_address))

@@ -44,7 +44,9 @@ class Vector:
     def maximum(self, other: float) -> Vector:
         """Return the elementwise maximum with `other`."""
         lower_bound, builder = self._operand(other), self.builder
-        return Vector(builder, builder.select(builder.fcmp_ordered(">", self.value, lower_bound), self.value, lower_bound))
+        return Vector(
+            builder, builder.select(builder.fcmp_ordered(">", self.value, lower_bound), self.value, lower_bound)
+        )
 
     def absolute(self) -> Vector:
         """Return the absolute values."""

@@ -243,7 +243,9 @@ def _restore_free(node, free, snapshot):
 def _first_fit(c, start, snapshot):
     """Return the first node from `start` on that fits class c, or the number of nodes if none does."""
     node, is_open, allowed, request = start, snapshot.is_open, snapshot.allowed[c], snapshot.request[c]
-    while node < is_open.shape[0] and not (is_open[node] and allowed[node] and request_fits(request, snapshot.free[node])):
+    while node < is_open.shape[0] and not (
+        is_open[node] and allowed[node] and request_fits(request, snapshot.free[node])
+    ):
         node += 1
     return node
 

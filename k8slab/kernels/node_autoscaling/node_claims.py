@@ -165,7 +165,9 @@ def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order
 
 
 @no_refcount_kernel
-def _run(queue, length, strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used, count, order):
+def _run(
+    queue, length, strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used, count, order
+):
     """Schedule the first `length` pods of the queue as in `schedule`, without restoring free capacity."""
     claims = 0
     for i in range(length):
@@ -209,7 +211,8 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
     order = np.zeros(max_claims + 1, dtype=np.int64)
     start, remaining = nodes.start.copy(), options.remaining.copy()
     claims = _run(
-        queue, queue.shape[0], strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used, count, order
+        queue, queue.shape[0], strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used,
+        count, order
     )  # fmt: skip
     _release(queue, queue.shape[0], pods, nodes, target)
     return claims
@@ -328,7 +331,9 @@ def _copy_rows(source, destination):
 
 
 @kernel
-def find_consolidatable(begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, claim_options):
+def find_consolidatable(
+    begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, claim_options
+):
     """Find the first candidate from `begin` on whose pods fit on other nodes and at most one cheaper claim.
 
     Returns its index, or the number of candidates if there is none. See `schedule` for the other arguments.

@@ -259,7 +259,9 @@ def _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, targe
 
 
 @kernel
-def schedule_with_constraints(queue, closed, pods, nodes, options, steps, hosts, relations, counts, target, claim_options):
+def schedule_with_constraints(
+    queue, closed, pods, nodes, options, steps, hosts, relations, counts, target, claim_options
+):
     """Place each pod on the first feasible node, or else on the single claim.
 
     Returns the number of claims (0 or 1) or a failure code, as `node_claims.schedule` does in strict mode with one
@@ -294,7 +296,9 @@ def schedule_with_constraints(queue, closed, pods, nodes, options, steps, hosts,
                 and _satisfies(step, claim_host, steps, relations, counts)
                 and _narrow_claim(c, step, pods, options, steps, claim_options, used)
             ):
-                best = _cheapest_option(c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible)
+                best = _cheapest_option(
+                    c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible
+                )
                 if best < 0:
                     node = -1
                 elif claims == 1:

@@ -262,7 +262,9 @@ def _count_pod(i, p, m, ignored, pending, ready, changed_ns, start_ns, now_ns, r
         sums[ASSUMED_MISSING] += request * max(100, target) // 100 if relative else target
         return
     else:
-        initializing = metrics.is_cpu[m] and _is_initializing(taken_ns, ready, changed_ns, start_ns, now_ns, rules.periods_ns)
+        initializing = metrics.is_cpu[m] and _is_initializing(
+            taken_ns, ready, changed_ns, start_ns, now_ns, rules.periods_ns
+        )
     if initializing:
         sums[UNREADY] += 1
         sums[REQUESTED_UNREADY] += request
@@ -312,7 +314,9 @@ def _propose_from_pods(h, m, rules, metrics, counts, verdict):
     replicas = _replicas(second * counted)
     flipped = (first < 1.0 and second > 1.0) or (second < 1.0 and first > 1.0)
     wrong_direction = (second < 1.0 and replicas > spec) or (second > 1.0 and replicas < spec)
-    verdict.proposal[m] = spec if flipped or wrong_direction or _within_tolerance(second, h, rules.tolerance) else replicas
+    verdict.proposal[m] = (
+        spec if flipped or wrong_direction or _within_tolerance(second, h, rules.tolerance) else replicas
+    )
 
 
 @no_refcount_kernel

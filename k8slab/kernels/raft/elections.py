@@ -228,7 +228,9 @@ def _handle_timeout(model, sim, i, now):
 def _handle_vote_request(model, sim, kind, i, source, term, log, now):
     """Handle a vote or pre-vote request at member `i`."""
     # A leader always counts as being in contact with itself.
-    recent_contact = sim.members[i].role == LEADER or now - sim.members[i].heard_at < model.timeout_low * model.members[i].rate
+    recent_contact = (
+        sim.members[i].role == LEADER or now - sim.members[i].heard_at < model.timeout_low * model.members[i].rate
+    )
     hears_leader = model.check_quorum and sim.members[i].leader != _NO_MEMBER and recent_contact
     if term > sim.members[i].term:
         if hears_leader:
@@ -328,7 +330,9 @@ def _is_over(model, sim, until):
         return True
     leader = sim.count[3]
     for i in range(model.members.shape[0]):
-        if model.members[i].alive and (sim.members[i].leader != leader or sim.members[i].term != sim.members[leader].term):
+        if model.members[i].alive and (
+            sim.members[i].leader != leader or sim.members[i].term != sim.members[leader].term
+        ):
             return False
     return sim.members[leader].role == LEADER
 
@@ -391,7 +395,9 @@ def run_elections(model, crash, until, horizon, seed, first_trial, ended, term, 
     Return the number of messages dropped on buffer overflow. The results are valid only if it is 0.
     """
     n = model.members.shape[0]
-    sim = _ElectionState(np.empty(n, _STATE), np.empty(_MAX_IN_FLIGHT, _MESSAGE), np.zeros(5, np.int64), np.zeros(1, np.uint64))
+    sim = _ElectionState(
+        np.empty(n, _STATE), np.empty(_MAX_IN_FLIGHT, _MESSAGE), np.zeros(5, np.int64), np.zeros(1, np.uint64)
+    )
     dropped = 0
     for trial in range(ended.shape[0]):
         _init_trial(model, sim, crash, seed, first_trial + trial)

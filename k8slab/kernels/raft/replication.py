@@ -455,9 +455,10 @@ def run_replication(model, seed, horizon, latency, answered_at):
     overflowed.
     """
     sim = _ReplicationState(
-        np.empty(model.members, _MEMBER), np.empty(_MAX_IN_FLIGHT, _MESSAGE), np.empty((3, model.members, _MAX_IN_FLIGHT), _MESSAGE),
-        np.empty((model.members, model.max_inflight), np.int64), np.empty(model.clients + 2, np.int64),
-        np.empty(model.clients, _CLIENT), np.empty(4, np.int64), np.empty(1, np.uint64),
+        np.empty(model.members, _MEMBER), np.empty(_MAX_IN_FLIGHT, _MESSAGE),
+        np.empty((3, model.members, _MAX_IN_FLIGHT), _MESSAGE), np.empty((model.members, model.max_inflight), np.int64),
+        np.empty(model.clients + 2, np.int64), np.empty(model.clients, _CLIENT), np.empty(4, np.int64),
+        np.empty(1, np.uint64),
     )  # fmt: skip
     _init_run(model, sim, seed)
     _process_ready(model, sim, _LEADER, 0.0, latency, answered_at)

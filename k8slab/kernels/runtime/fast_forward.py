@@ -50,7 +50,19 @@ MAX = np.int64(2**63 - 1)
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
 # underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
 # recorded, and the earliest time at which a requested node can join.
-EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
+EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = (
+    0,
+    1,
+    2,
+    3,
+    4,
+    5,
+    6,
+    7,
+    8,
+    9,
+    10,
+)
 UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 MAX_PENDING = 256
@@ -216,7 +228,9 @@ def _advance_scans(limit_ns, interval, buffers, queue):
         if count[UNDERUTILIZED] > 0 or count[SCAN_NS] == limit_ns:
             return count[SCAN_NS]
         # After a deferred scan, the set of upcoming nodes is unknown.
-        may_scale_up = count[NODES_REQUESTED] > 0 or scans.deferred.other_pods > 0 or _may_need_scale_up(interval, buffers, queue)
+        may_scale_up = (
+            count[NODES_REQUESTED] > 0 or scans.deferred.other_pods > 0 or _may_need_scale_up(interval, buffers, queue)
+        )
         if may_scale_up and not _defer_scan(scans.deferred, interval.pods.row, queue, count):
             return count[SCAN_NS]
         count[SCAN_NS] += scans.period_ns
@@ -393,7 +407,11 @@ def _set_timers(now_ns, interval, buffers):
         pod_index, size = buffers.batch[i], buffers.counts[TIMERS]
         lifetime_ns = interval.pods.lifetime_ns[pod_index]
         if buffers.bound_to[pod_index] >= 0 and lifetime_ns < interval.before_ns - now_ns:
-            timers[0, size], timers[1, size], timers[2, size] = now_ns + lifetime_ns, interval.pods.row[pod_index], pod_index
+            timers[0, size], timers[1, size], timers[2, size] = (
+                now_ns + lifetime_ns,
+                interval.pods.row[pod_index],
+                pod_index,
+            )
             sift_up(timers, size)
             buffers.counts[TIMERS] += 1
 
@@ -458,10 +476,32 @@ def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue,
     Returns the first time that was not simulated, followed by the counts EVENTS, PENDING, SEQUENCE, ATTEMPTS,
     FIRST_FAILURES and NODES. These give the filled lengths of the outputs.
     """
-    before_ns, at_ns, pods, completions, initial_queue, first, rules, joins, (scan_fields, batches, upcoming, deferred) = input_tuples
+    (
+        before_ns,
+        at_ns,
+        pods,
+        completions,
+        initial_queue,
+        first,
+        rules,
+        joins,
+        (scan_fields, batches, upcoming, deferred),
+    ) = input_tuples
     scans = ScanSchedule(*scan_fields, BatchingWindow(*batches), UpcomingNodes(*upcoming), DeferredScans(*deferred))
-    interval = FastForwardInput(before_ns, at_ns, IntervalPods(*pods), Completions(*completions), initial_queue, first, RetryRules(*rules), NodeJoins(*joins), scans)
-    return _run_loop(interval, ScoreIndex(*index_tuple), rows, tie_break, EventBuffer(*event_tuple), queue, failed_ns, failed)
+    interval = FastForwardInput(
+        before_ns,
+        at_ns,
+        IntervalPods(*pods),
+        Completions(*completions),
+        initial_queue,
+        first,
+        RetryRules(*rules),
+        NodeJoins(*joins),
+        scans,
+    )
+    return _run_loop(
+        interval, ScoreIndex(*index_tuple), rows, tie_break, EventBuffer(*event_tuple), queue, failed_ns, failed
+    )
 
 
 @kernel

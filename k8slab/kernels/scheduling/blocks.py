@@ -108,8 +108,19 @@ def _bound_blocks(blocks, request, c, fused):
     count, bound = blocks.counters[0], blocks.bound
     request0, request1 = request[fused.first, c], request[fused.second, c]
     share0, share1 = blocks.share[0], blocks.share[1]
-    max_inverse0, max_inverse1, min_inverse0, min_inverse1 = blocks.max_inverse[0], blocks.max_inverse[1], blocks.min_inverse[0], blocks.min_inverse[1]
-    min_mean, max_mean, min_tilt, max_tilt, half = blocks.min_mean, blocks.max_mean, blocks.min_tilt, blocks.max_tilt, blocks.half
+    max_inverse0, max_inverse1, min_inverse0, min_inverse1 = (
+        blocks.max_inverse[0],
+        blocks.max_inverse[1],
+        blocks.min_inverse[0],
+        blocks.min_inverse[1],
+    )
+    min_mean, max_mean, min_tilt, max_tilt, half = (
+        blocks.min_mean,
+        blocks.max_mean,
+        blocks.min_tilt,
+        blocks.max_tilt,
+        blocks.half,
+    )
     bonus, allocation_weight = blocks.bonus, fused.weight[0]
     balance_weight = fused.weight[3] if request0 + request1 > 0.0 else 0.0
     sign = 1.0 if fused.least_allocated else 0.0
@@ -147,8 +158,16 @@ def _score_fixed_point(blocks, b, request, c, fused, mean_factor):
     stop = first + SIZE
     request0, request1 = request[fused.first, c], request[fused.second, c]
     balance_weight = np.int32(fused.weight[3] if request0 + request1 > 0.0 else 0.0)
-    weights = (mean_factor[0], mean_factor[1], np.int32(fused.weight[0]), balance_weight, np.int32(blocks.bonus[b] + 1.0))
-    if score_slots(blocks.slot_free, blocks.scale, blocks.bias_diff, first, request0, request1, weights, blocks.encoded):
+    weights = (
+        mean_factor[0],
+        mean_factor[1],
+        np.int32(fused.weight[0]),
+        balance_weight,
+        np.int32(blocks.bonus[b] + 1.0),
+    )
+    if score_slots(
+        blocks.slot_free, blocks.scale, blocks.bias_diff, first, request0, request1, weights, blocks.encoded
+    ):
         return True
     for r in range(request.shape[0]):
         amount, capacity, held = request[r, c], blocks.allocatable[r][first:stop], blocks.requested[r][first:stop]
@@ -166,7 +185,12 @@ def _score_exactly(blocks, b, request, c, fused):
     cap0, cap1 = blocks.allocatable[fused.first][first:stop], blocks.allocatable[fused.second][first:stop]
     held0, held1 = blocks.requested[fused.first][first:stop], blocks.requested[fused.second][first:stop]
     inverse0, inverse1 = blocks.inverse[0][first:stop], blocks.inverse[1][first:stop]
-    allocation_weight, weight0, weight1, balance_weight = fused.weight[0], fused.weight[1], fused.weight[2], fused.weight[3]
+    allocation_weight, weight0, weight1, balance_weight = (
+        fused.weight[0],
+        fused.weight[1],
+        fused.weight[2],
+        fused.weight[3],
+    )
     balance_weight = balance_weight if request0 + request1 > 0.0 else 0.0
     active0 = weight0 if blocks.share[0, b] > 0.0 else 0.0
     active1 = weight1 if blocks.share[1, b] > 0.0 else 0.0
@@ -214,7 +238,11 @@ def best_in_blocks(blocks, request, c, allowed, fused, mean_factor, random_ties,
     for k in range(-1, blocks.counters[0]):
         # Start with the highest bound: a good early result prunes more blocks.
         b = top_block if k < 0 else k
-        if bound[b] < best or (k == top_block) or (not random_ties and bound[b] == best and blocks.lowest_row[b] > row >= 0):
+        if (
+            bound[b] < best
+            or (k == top_block)
+            or (not random_ties and bound[b] == best and blocks.lowest_row[b] > row >= 0)
+        ):
             continue
         _score_block(blocks, b, request, c, fused, mean_factor)
         block_best = np.int32(0)
@@ -290,8 +318,14 @@ def _insert(blocks, slot, node, leaves, fused):
     inverse0, fraction0 = _requested_fraction(leaves, node, fused.first)
     inverse1, fraction1 = _requested_fraction(leaves, node, fused.second)
     blocks.inverse[0, slot], blocks.inverse[1, slot] = inverse0, inverse1
-    blocks.max_inverse[0, b], blocks.max_inverse[1, b] = max(blocks.max_inverse[0, b], inverse0), max(blocks.max_inverse[1, b], inverse1)
-    blocks.min_inverse[0, b], blocks.min_inverse[1, b] = min(blocks.min_inverse[0, b], inverse0), min(blocks.min_inverse[1, b], inverse1)
+    blocks.max_inverse[0, b], blocks.max_inverse[1, b] = (
+        max(blocks.max_inverse[0, b], inverse0),
+        max(blocks.max_inverse[1, b], inverse1),
+    )
+    blocks.min_inverse[0, b], blocks.min_inverse[1, b] = (
+        min(blocks.min_inverse[0, b], inverse0),
+        min(blocks.min_inverse[1, b], inverse1),
+    )
     weight0 = fused.weight[1] if inverse0 > 0.0 else 0.0
     weight1 = fused.weight[2] if inverse1 > 0.0 else 0.0
     weights = weight0 + weight1 if weight0 + weight1 > 0.0 else 1.0
@@ -300,7 +334,10 @@ def _insert(blocks, slot, node, leaves, fused):
     blocks.half[b] = 0.5 if (inverse0 > 0.0) & (inverse1 > 0.0) else 0.0
     mean = (weight0 * fraction0 + weight1 * fraction1) / weights
     blocks.min_mean[b], blocks.max_mean[b] = min(blocks.min_mean[b], mean), max(blocks.max_mean[b], mean)
-    blocks.min_tilt[b], blocks.max_tilt[b] = min(blocks.min_tilt[b], fraction0 - fraction1), max(blocks.max_tilt[b], fraction0 - fraction1)
+    blocks.min_tilt[b], blocks.max_tilt[b] = (
+        min(blocks.min_tilt[b], fraction0 - fraction1),
+        max(blocks.max_tilt[b], fraction0 - fraction1),
+    )
 
 
 @no_refcount_kernel
@@ -359,7 +396,10 @@ def fill_blocks(blocks, leaves, fused):
     nodes = blocks.slot.shape[0]
     sums, tilts = np.empty(nodes), np.empty(nodes)
     for node in range(nodes):
-        fraction0, fraction1 = _requested_fraction(leaves, node, fused.first)[1], _requested_fraction(leaves, node, fused.second)[1]
+        fraction0, fraction1 = (
+            _requested_fraction(leaves, node, fused.first)[1],
+            _requested_fraction(leaves, node, fused.second)[1],
+        )
         sums[node], tilts[node] = fraction0 + fraction1, fraction0 - fraction1
     order, first = _counting_sort(blocks.group, blocks.next_slot.shape[1], np.arange(nodes))
     blocks.counters[0] = 0

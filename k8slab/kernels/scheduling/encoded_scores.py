@@ -86,7 +86,9 @@ def is_fixed_point_exact(allocatable, requested, fused, fixed_point):
 
 
 @no_refcount_kernel
-def score_fixed_point(allocatable, requested, request, bonus, fused, fixed_point, allowed, kind, best, first, size_class):
+def score_fixed_point(
+    allocatable, requested, request, bonus, fused, fixed_point, allowed, kind, best, first, size_class
+):
     """Fill a node's tree row with encoded scores. The fit is checked only for the two scored resources.
 
     request    : float64[R, C]  C is a multiple of 64
@@ -105,22 +107,38 @@ def score_fixed_point(allocatable, requested, request, bonus, fused, fixed_point
     top0 = np.int32(0 if fused.least_allocated else np.rint(_FULL_SCALE + 2 * _BIAS * scale0) + 1)
     top1 = np.int32(0 if fused.least_allocated else np.rint(_FULL_SCALE + 2 * _BIAS * scale1) + 1)
     bias_diff = np.int32(np.rint(_BIAS * scale0 - _BIAS * scale1))
-    weights = (np.int32(fixed_point.mean_factor[0]), np.int32(fixed_point.mean_factor[1]), np.int32(fixed_point.allocation_weight), np.int32(bonus + 1))
+    weights = (
+        np.int32(fixed_point.mean_factor[0]),
+        np.int32(fixed_point.mean_factor[1]),
+        np.int32(fixed_point.allocation_weight),
+        np.int32(bonus + 1),
+    )
     for c in range(0, request.shape[1], LANES):
         strip = first + c // LANES * FANOUT
         offsets = (flip, top0, top1, bias_diff)
         if size_class >= 0:
             ambiguous = _score_lanes(
-                requests, 2 * size_class, 2 * size_class + 1, c, (scaled0, scaled1), offsets, weights, fixed_point.balance_weight, allowed, kind,
-                best, strip
+                requests, 2 * size_class, 2 * size_class + 1, c, (scaled0, scaled1), offsets, weights,
+                fixed_point.balance_weight, allowed, kind, best, strip
             )  # fmt: skip
         else:
             ambiguous = _score_lanes(
-                request, fused.first, fused.second, c, (free0, scale0, free1, scale1), offsets, weights, fixed_point.balance_weight,
-                allowed, kind, best, strip
+                request, fused.first, fused.second, c, (free0, scale0, free1, scale1), offsets, weights,
+                fixed_point.balance_weight, allowed, kind, best, strip
             )  # fmt: skip
         if ambiguous:
-            _score_exactly(allocatable, requested, request, c, ambiguous, fused, fixed_point, weights[3], allowed[kind], best[strip])
+            _score_exactly(
+                allocatable,
+                requested,
+                request,
+                c,
+                ambiguous,
+                fused,
+                fixed_point,
+                weights[3],
+                allowed[kind],
+                best[strip],
+            )
 
 
 @no_refcount_kernel
@@ -131,7 +149,10 @@ def _score_exactly(allocatable, requested, request, start, ambiguous, fused, fix
         if not (ambiguous >> lane) & 1:
             continue
         c = start + lane
-        used0, used1 = requested[fused.first] + request[fused.first, c], requested[fused.second] + request[fused.second, c]
+        used0, used1 = (
+            requested[fused.first] + request[fused.first, c],
+            requested[fused.second] + request[fused.second, c],
+        )
         amount0, amount1 = (cap0 - used0, cap1 - used1) if fused.least_allocated else (used0, used1)
         percent0, percent1 = np.floor((100.0 * amount0 + 0.5) / cap0), np.floor((100.0 * amount1 + 0.5) / cap1)
         mean = np.floor((weight0 * percent0 + weight1 * percent1 + 0.5) / (weight0 + weight1))
@@ -184,7 +205,9 @@ def _score_lanes(
     return intp(*arguments), generate
 
 
-def _emit_scores(tables: list[RowAccessor], at: tuple[Any, ...], numbers: list[Any], width: int) -> tuple[Vector, Vector]:
+def _emit_scores(
+    tables: list[RowAccessor], at: tuple[Any, ...], numbers: list[Any], width: int
+) -> tuple[Vector, Vector]:
     """Emit the encoded scores of `width` classes, and a vector that is negative where a score is ambiguous."""
     request, balances, allowed, _ = tables
     first, second, kind, c = at
@@ -192,7 +215,10 @@ def _emit_scores(tables: list[RowAccessor], at: tuple[Any, ...], numbers: list[A
     builder = request.builder
     requests = request.load(first, c, width), request.load(second, c, width)
     if len(amounts) == 2:
-        x, y = (splat(builder, scaled_free, width) - scaled_request for scaled_free, scaled_request in zip(amounts, requests, strict=True))
+        x, y = (
+            splat(builder, scaled_free, width) - scaled_request
+            for scaled_free, scaled_request in zip(amounts, requests, strict=True)
+        )
     else:
         free0, scale0, free1, scale1 = amounts
         x = ((splat(builder, free0, width) - requests[0]).maximum(-1.0) * scale0).to_int32()
@@ -201,7 +227,9 @@ def _emit_scores(tables: list[RowAccessor], at: tuple[Any, ...], numbers: list[A
     return total & allowed.load(kind, c, width), margin
 
 
-def _emit_from_remainders(x: Vector, y: Vector, offsets: Any, weights: Any, balance_weight: Any) -> tuple[Vector, Vector]:
+def _emit_from_remainders(
+    x: Vector, y: Vector, offsets: Any, weights: Any, balance_weight: Any
+) -> tuple[Vector, Vector]:
     """Emit the encoded scores for the remainders x and y, and a vector that is negative where one is ambiguous."""
     (flip, top0, top1, bias_diff), (factor0, factor1, allocation_weight, bonus) = offsets, weights
     fits = ((x | y) >> 31) ^ -1
@@ -246,16 +274,21 @@ def score_slots(free, scale, bias_diff, first, request0, request1, weights, enco
 
 @intrinsic
 def _score_eight(
-    typing: Any, free_table: Any, scale_table: Any, bias_diff: Any, slot: Any, pod_request: Any, weights: Any, encoded: Any, i: Any
+    typing: Any, free_table: Any, scale_table: Any, bias_diff: Any, slot: Any, pod_request: Any, weights: Any,
+    encoded: Any, i: Any
 ) -> Any:
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
         tables = [RowAccessor(context, builder, signature.args[position], args[position]) for position in (0, 1, 2, 6)]
-        requests, (factor0, factor1, allocation_weight, balance_weight, bonus) = (cgutils.unpack_tuple(builder, args[k]) for k in (4, 5))
+        requests, (factor0, factor1, allocation_weight, balance_weight, bonus) = (
+            cgutils.unpack_tuple(builder, args[k]) for k in (4, 5)
+        )
         slot, rows = args[3], [ir.Constant(args[3].type, row) for row in (0, 1)]
         free, scales = ([table.load(row, slot, _VECTOR_WIDTH) for row in rows] for table in tables[:2])
         x, y = (((free[k] - requests[k]).maximum(-1.0) * scales[k]).to_int32() for k in (0, 1))
         offsets = (0, 0, 0, tables[2].load(rows[0], slot, _VECTOR_WIDTH))
-        total, margin = _emit_from_remainders(x, y, offsets, (factor0, factor1, allocation_weight, bonus), balance_weight)
+        total, margin = _emit_from_remainders(
+            x, y, offsets, (factor0, factor1, allocation_weight, bonus), balance_weight
+        )
         tables[3].store(rows[0], args[7], total.value)
         return margin.any_negative()
 

@@ -41,7 +41,12 @@ def score_fused(allocatable, requested, request, bonus, fused, encoded):
     quotient is at least 1 / (2 * capacity) away from an integer, and the rounding error of the product is a thousandth
     of that. The balance fractions use true division, because they must round as in kube-scheduler.
     """
-    cap0, cap1, held0, held1 = allocatable[fused.first], allocatable[fused.second], requested[fused.first], requested[fused.second]
+    cap0, cap1, held0, held1 = (
+        allocatable[fused.first],
+        allocatable[fused.second],
+        requested[fused.first],
+        requested[fused.second],
+    )
     request0, request1 = request[fused.first], request[fused.second]
     weight0 = fused.weight[1] if cap0 > 0.0 else 0.0
     weight1 = fused.weight[2] if cap1 > 0.0 else 0.0

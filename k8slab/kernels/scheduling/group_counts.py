@@ -169,7 +169,9 @@ def _new_entry(node, selector_class, forest, marks):
     first, leaf = marks.selectors[selector_class, CLASSES], forest.position[node, LEAF]
     for j in range(first, marks.selectors[selector_class + 1, CLASSES]):
         score = forest.best[leaf, marks.classes[j, CLASS]]
-        marks.score[marks.selectors[selector_class, SCORES] + (j - first) * capacity + position] = score if score >= -1 else -1
+        marks.score[marks.selectors[selector_class, SCORES] + (j - first) * capacity + position] = (
+            score if score >= -1 else -1
+        )
     return entry
 
 
@@ -183,7 +185,11 @@ def _leave_cell(entry, selector_class, marks):
 @no_refcount_kernel
 def _find_cell(node, selector_class, forest, marks, usage, inter_pod):
     """Return the cell that matches a node's group and current counts, creating it if necessary."""
-    start, first, group = marks.selectors[selector_class, START], marks.selectors[selector_class, READS], forest.position[node, GROUP]
+    start, first, group = (
+        marks.selectors[selector_class, START],
+        marks.selectors[selector_class, READS],
+        forest.position[node, GROUP],
+    )
     width = marks.selectors[selector_class + 1, READS] - first
     free = marks.selectors[selector_class, CELLS]
     for cell in range(marks.selectors[selector_class, CELLS]):
@@ -213,7 +219,10 @@ def _domain_count(counter, layout, node, usage, inter_pod):
 def _is_excluded(node, selector_class, marks, usage, inter_pod):
     """Return whether a fine-grained anti-affinity term of a selector class excludes the node."""
     for j in range(inter_pod.start[ANTI_AFFINITY, selector_class], inter_pod.start[ANTI_AFFINITY, selector_class + 1]):
-        if marks.column[j] >= 0 and _domain_count(inter_pod.rows[j, 0], inter_pod.rows[j, 1], node, usage, inter_pod) > 0:
+        if (
+            marks.column[j] >= 0
+            and _domain_count(inter_pod.rows[j, 0], inter_pod.rows[j, 1], node, usage, inter_pod) > 0
+        ):
             return True
     return False
 
@@ -245,7 +254,10 @@ def update_leaf(node, forest, marks, scratch):
     while entry >= 0:
         selector_class = marks.entries[entry, SELECTOR]
         start, first = marks.selectors[selector_class, START], marks.selectors[selector_class, CLASSES]
-        index, capacity = marks.selectors[selector_class, SCORES] + entry - start, marks.selectors[selector_class + 1, START] - start
+        index, capacity = (
+            marks.selectors[selector_class, SCORES] + entry - start,
+            marks.selectors[selector_class + 1, START] - start,
+        )
         for j in range(first, marks.selectors[selector_class + 1, CLASSES]):
             marks.score[index + (j - first) * capacity] = value[marks.classes[j, CLASS]]
         entry = np.int64(marks.entries[entry, NEXT_ENTRY])

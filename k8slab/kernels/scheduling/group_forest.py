@@ -157,7 +157,9 @@ def score_row(node, inputs, usage, inter_pod, scoring, fused, scratch):
         for c in range(value.shape[0]):
             score = total[inputs.shape[c]]
             value[c] = (
-                score + bonus[inputs.key[BONUS_ROW, c]] if allowed[inputs.key[ALLOWED_ROW, c]] & (score >= 0.0) else -1.0
+                score + bonus[inputs.key[BONUS_ROW, c]]
+                if allowed[inputs.key[ALLOWED_ROW, c]] & (score >= 0.0)
+                else -1.0
             )
     for k in range(inputs.port_classes.shape[0]):
         c = inputs.port_classes[k]

@@ -86,8 +86,8 @@ class ForestUpdates(NamedTuple):
 
 @no_refcount_kernel
 def place_by_groups(
-    pods, updates, pod_class, forest, marks, usage, inputs, static, inter_pod, weights, scoring, fused, tie_break, stops, scratch,
-    chosen,
+    pods, updates, pod_class, forest, marks, usage, inputs, static, inter_pod, weights, scoring, fused, tie_break,
+    stops, scratch, chosen,
 ):  # fmt: skip
     """Place pods in order, and return the index of the next pod. Updates `usage`, `forest` and `marks`.
 
@@ -184,13 +184,21 @@ def _find_candidates(c, selector_class, forest, marks, usage, inter_pod, scratch
     size, start, candidates = 0, marks.selectors[selector_class, START], scratch.candidates
     for group in range(forest.offset.shape[0]):
         if forest.fits[group, c] > 0:
-            candidates[REPRESENTATIVE, size], candidates[GROUP_ID, size], candidates[CELL_ID, size] = _representative(group, forest), group, -1
+            candidates[REPRESENTATIVE, size], candidates[GROUP_ID, size], candidates[CELL_ID, size] = (
+                _representative(group, forest),
+                group,
+                -1,
+            )
             size += 1
     for cell in range(marks.selectors[selector_class, CELLS]):
         candidates[SLOT, cell] = -1
         if marks.cells[start + cell, CELL_SIZE] > 0:
             representative = _representative(np.int64(marks.cells[start + cell, CELL_GROUP]), forest)
-            candidates[REPRESENTATIVE, size], candidates[GROUP_ID, size], candidates[CELL_ID, size] = representative, -1, cell
+            candidates[REPRESENTATIVE, size], candidates[GROUP_ID, size], candidates[CELL_ID, size] = (
+                representative,
+                -1,
+                cell,
+            )
             size += 1
     size = _filter_inter_pod(size, selector_class, marks, usage, inter_pod, scratch)
     return _keep_fitting(size, c, selector_class, forest, marks, scratch)
@@ -232,7 +240,9 @@ def _keep_fitting(size, c, selector_class, forest, marks, scratch):
 @no_refcount_kernel
 def _score_offset(c, selector_class, marks):
     """Return the offset in `marks.score` of the listed nodes' scores for class `c`."""
-    return marks.selectors[selector_class, SCORES] + marks.classes[c, RANK] * (marks.selectors[selector_class + 1, START] - marks.selectors[selector_class, START])
+    return marks.selectors[selector_class, SCORES] + marks.classes[c, RANK] * (
+        marks.selectors[selector_class + 1, START] - marks.selectors[selector_class, START]
+    )
 
 
 @no_refcount_kernel
@@ -248,12 +258,18 @@ def _domain_count(i, j, selector_class, marks, usage, inter_pod, scratch):
     if scratch.candidates[CELL_ID, i] < 0:
         return np.int64(0)
     width = marks.selectors[selector_class + 1, READS] - marks.selectors[selector_class, READS]
-    return marks.cell_counts[marks.selectors[selector_class, CELL_COUNTS] + scratch.candidates[CELL_ID, i] * width + column]
+    return marks.cell_counts[
+        marks.selectors[selector_class, CELL_COUNTS] + scratch.candidates[CELL_ID, i] * width + column
+    ]
 
 
 @no_refcount_kernel
 def _move(i, kept, candidates):
-    candidates[REPRESENTATIVE, kept], candidates[GROUP_ID, kept], candidates[CELL_ID, kept] = candidates[REPRESENTATIVE, i], candidates[GROUP_ID, i], candidates[CELL_ID, i]
+    candidates[REPRESENTATIVE, kept], candidates[GROUP_ID, kept], candidates[CELL_ID, kept] = (
+        candidates[REPRESENTATIVE, i],
+        candidates[GROUP_ID, i],
+        candidates[CELL_ID, i],
+    )
 
 
 @no_refcount_kernel
@@ -285,7 +301,9 @@ def _filter_inter_pod(size, selector_class, marks, usage, inter_pod, scratch):
                 low = minimum
             else:
                 high = 0
-            size = _keep_within(size, j, low, high, table != ANTI_AFFINITY, selector_class, marks, usage, inter_pod, scratch)
+            size = _keep_within(
+                size, j, low, high, table != ANTI_AFFINITY, selector_class, marks, usage, inter_pod, scratch
+            )
     return size
 
 
@@ -319,18 +337,31 @@ def _add_normalized(size, raw, weight, scratch):
 @no_refcount_kernel
 def _score_spread(candidate_count, selector_class, weight, marks, usage, inter_pod, scratch):
     """Add the weighted PodTopologySpread score."""
-    rows, start, stop = inter_pod.rows, inter_pod.start[SOFT_SPREAD, selector_class], inter_pod.start[SOFT_SPREAD, selector_class + 1]
+    rows, start, stop = (
+        inter_pod.rows,
+        inter_pod.start[SOFT_SPREAD, selector_class],
+        inter_pod.start[SOFT_SPREAD, selector_class + 1],
+    )
     if start == stop:
         return
-    usable, raw, representative, nodes = inter_pod.layout[rows[start, 4]], scratch.scores[RAW], scratch.candidates[REPRESENTATIVE], 0
+    usable, raw, representative, nodes = (
+        inter_pod.layout[rows[start, 4]],
+        scratch.scores[RAW],
+        scratch.candidates[REPRESENTATIVE],
+        0,
+    )
     for i in range(candidate_count):
         raw[i] = 0.0
         nodes += scratch.candidates[COUNT, i] if usable[representative[i]] > 0 else 0
     for j in range(start, stop):
-        domains = nodes if rows[j, 2] < 0 else _count_domains(candidate_count, inter_pod.layout[rows[j, 2]], usable, scratch)
+        domains = (
+            nodes if rows[j, 2] < 0 else _count_domains(candidate_count, inter_pod.layout[rows[j, 2]], usable, scratch)
+        )
         log, skew_offset, domain = inter_pod.logs[domains], np.float64(rows[j, 3]), inter_pod.layout[rows[j, 1]]
         for i in range(candidate_count):
-            amount = np.float64(_domain_count(i, j, selector_class, marks, usage, inter_pod, scratch)) * log + skew_offset
+            amount = (
+                np.float64(_domain_count(i, j, selector_class, marks, usage, inter_pod, scratch)) * log + skew_offset
+            )
             raw[i] += amount if domain[representative[i]] > 0 else 0.0
     minimum, maximum = np.inf, -np.inf
     for i in range(candidate_count):

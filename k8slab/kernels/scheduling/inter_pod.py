@@ -15,7 +15,16 @@ from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Rows of InterPodTables.start.
-HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED, INCREMENTS, CONFLICTING_PORTS, USED_PORTS = 0, 1, 2, 3, 4, 5, 6, 7
+HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED, INCREMENTS, CONFLICTING_PORTS, USED_PORTS = (
+    0,
+    1,
+    2,
+    3,
+    4,
+    5,
+    6,
+    7,
+)
 TABLES = 8
 
 
@@ -96,7 +105,11 @@ def filter_affinity(counts, totals, inter_pod, selector_class, feasible):
 @kernel
 def score_spread(domain_counts, inter_pod, selector_class, feasible, weight, raw, seen, total):
     """Add the weighted PodTopologySpread score to `total`. Scratch: raw, float64[N]; seen, bool[.], all False."""
-    rows, start, stop = inter_pod.rows, inter_pod.start[SOFT_SPREAD, selector_class], inter_pod.start[SOFT_SPREAD, selector_class + 1]
+    rows, start, stop = (
+        inter_pod.rows,
+        inter_pod.start[SOFT_SPREAD, selector_class],
+        inter_pod.start[SOFT_SPREAD, selector_class + 1],
+    )
     if start == stop:
         return
     usable = inter_pod.layout[rows[start, 4]]

@@ -22,7 +22,8 @@ LANES = 64
 
 @intrinsic
 def recompute_parent(
-    typing: Any, rows: Any, child: Any, row: Any, child_counts: Any, below: Any, counts: Any, above: Any, old_best: Any, old_counts: Any
+    typing: Any, rows: Any, child: Any, row: Any, child_counts: Any, below: Any, counts: Any, above: Any, old_best: Any,
+    old_counts: Any
 ) -> Any:
     """Set rows[row] to the maxima of the eight rows from `child` on, and return whether anything changed.
 
@@ -52,7 +53,9 @@ def recompute_parent(
             values = _load_siblings(builder, RowAccessor(context, builder, child_counts_type, args[3], LANES), below)
             pairs = zip(tie_counts, values, strict=True)
             tie_counts = [builder.and_(builder.sext(tie_count, count.type), count) for tie_count, count in pairs]
-            tie_counts = [tie_count if tie_count.type == wide else builder.zext(tie_count, wide) for tie_count in tie_counts]
+            tie_counts = [
+                tie_count if tie_count.type == wide else builder.zext(tie_count, wide) for tie_count in tie_counts
+            ]
         count, counts_changed = _replace(builder, count_rows, above, _tree_reduce(tie_counts, builder.add))
         if not isinstance(signature.args[7], types.NoneType):
             zero = ir.Constant(row.type, 0)
@@ -70,8 +73,8 @@ SAME, CHANGED, UNRESOLVED = 0, 1, 2
 
 @intrinsic
 def update_parent(
-    typing: Any, rows: Any, child: Any, row: Any, old_best: Any, child_counts: Any, below: Any, old_counts: Any, counts: Any, above: Any,
-    old_parent_counts: Any,
+    typing: Any, rows: Any, child: Any, row: Any, old_best: Any, child_counts: Any, below: Any, old_counts: Any,
+    counts: Any, above: Any, old_parent_counts: Any,
 ) -> Any:  # fmt: skip
     """Update a parent row after one child changed, without reading the other seven children.
 
@@ -97,7 +100,9 @@ def update_parent(
         old, new, maximum = (at.load(r, zero, LANES).value for at, r in ((before, zero), (best, child), (best, row)))
         wide = ir.VectorType(count_rows.element_type, LANES)
         old_child_count, child_count = table(6).load(zero, zero, LANES).value, table(4).load(below, zero, LANES).value
-        old_child_count, child_count = (each if each.type == wide else builder.zext(each, wide) for each in (old_child_count, child_count))
+        old_child_count, child_count = (
+            each if each.type == wide else builder.zext(each, wide) for each in (old_child_count, child_count)
+        )
         parent_count = count_rows.load(above, zero, LANES).value
         higher = builder.icmp_unsigned(">", new, maximum)
         lost = builder.and_(builder.sext(builder.icmp_unsigned("==", old, maximum), wide), old_child_count)
@@ -112,7 +117,9 @@ def update_parent(
         return _result_code(builder, context.get_value_type(result_type), _any(builder, empty), _any(builder, changed))
 
     index = types.intp
-    return index(rows, index, index, old_best, child_counts, index, old_counts, counts, index, old_parent_counts), generate
+    return index(
+        rows, index, index, old_best, child_counts, index, old_counts, counts, index, old_parent_counts
+    ), generate
 
 
 def _result_code(builder: Any, number: Any, unresolved: Any, changed: Any) -> Any:

@@ -456,7 +456,9 @@ def _mark_violating(lower, records, scratch):
         pod = scratch.lower[i]
         for b in range(records.budget_start[pod], records.budget_start[pod + 1]):
             budget = records.budgets[b]
-            scratch.max_needed[budget] = max(scratch.max_needed[budget], scratch.allowed[budget] - scratch.remaining[budget])
+            scratch.max_needed[budget] = max(
+                scratch.max_needed[budget], scratch.allowed[budget] - scratch.remaining[budget]
+            )
             scratch.remaining[budget] = scratch.allowed[budget]
     return any_violating
 

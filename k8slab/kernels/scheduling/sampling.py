@@ -91,7 +91,8 @@ class _SampleScratch(NamedTuple):
 
 @kernel
 def place_by_sample(
-    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops, sample, chosen
+    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops,
+    sample, chosen
 ):
     """Place pods in order, each on the best of its sampled nodes, and return the index of the next pod.
 
@@ -112,7 +113,11 @@ def place_by_sample(
             continue
         node_rows, total = scratch.rows[:found], scratch.total[:found]
         _score(c, node_rows, total, allocatable, usage, classes, static, inter_pod, scoring, scratch)
-        row = _select_random(node_rows, total, draw01(seed, pod_row[pod])) if random_ties else _select_lowest(node_rows, total)
+        row = (
+            _select_random(node_rows, total, draw01(seed, pod_row[pod]))
+            if random_ties
+            else _select_lowest(node_rows, total)
+        )
         chosen[pod] = row
         charge(usage, classes, inter_pod, c, row, 1)
         charge_gpus(usage.gpus, pod, c, row, 1)
@@ -253,10 +258,24 @@ def _score(c, node_rows, total, allocatable, usage, classes, static, inter_pod, 
         _gather(static.preferences[classes.key[PREFERENCES_ROW, c]], node_rows, part)
         add_normalized(part, feasible, weights[PREFERENCES], total)
     selector_class, start = classes.key[SELECTOR_KEY, c], inter_pod.start
-    if start[SOFT_SPREAD, selector_class] < start[SOFT_SPREAD, selector_class + 1] or start[PREFERRED, selector_class] < start[PREFERRED, selector_class + 1]:
+    if (
+        start[SOFT_SPREAD, selector_class] < start[SOFT_SPREAD, selector_class + 1]
+        or start[PREFERRED, selector_class] < start[PREFERRED, selector_class + 1]
+    ):
         sampled = _restrict_tables(selector_class, node_rows, inter_pod, scratch.layout)
-        score_spread(usage.counts, sampled, selector_class, feasible, weights[SPREAD], scratch.raw[:found], scratch.seen, total)
-        score_affinity(usage.counts, usage.totals, sampled, selector_class, feasible, weights[POD_AFFINITY], scratch.raw[:found], total)
+        score_spread(
+            usage.counts, sampled, selector_class, feasible, weights[SPREAD], scratch.raw[:found], scratch.seen, total
+        )
+        score_affinity(
+            usage.counts,
+            usage.totals,
+            sampled,
+            selector_class,
+            feasible,
+            weights[POD_AFFINITY],
+            scratch.raw[:found],
+            total,
+        )
 
 
 @kernel

@@ -102,7 +102,8 @@ def add_normalized(raw, feasible, weight, total):
 
 @kernel
 def place_by_scan(
-    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops, chosen
+    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops,
+    chosen
 ):
     """Place pods in order by scanning every node, and return the index of the next pod. Updates `usage`.
 

@@ -95,8 +95,14 @@ def _count_by_domain(domain, match_counts, rows, feasible, buffers):
 def _raw_scores(c, rows, spreads, feasible, buffers):
     """Compute the unrounded raw score: the sum over constraints of matching pods * ln(domains + 2) + maxSkew - 1."""
     for k in range(spreads.first[c], spreads.first[c + 1]):
-        domain, match_counts, host = spreads.domain[spreads.key[k]], spreads.match_counts[spreads.group[k]], spreads.host[k]
-        log_weight = math.log((feasible if host else _count_by_domain(domain, match_counts, rows, feasible, buffers)) + 2)
+        domain, match_counts, host = (
+            spreads.domain[spreads.key[k]],
+            spreads.match_counts[spreads.group[k]],
+            spreads.host[k],
+        )
+        log_weight = math.log(
+            (feasible if host else _count_by_domain(domain, match_counts, rows, feasible, buffers)) + 2
+        )
         for i in range(feasible):
             node = buffers.node[i]
             if domain[node] > 0:

@@ -113,11 +113,28 @@ def _strip_index(tree, level, row, strip):
 def _score_leaf_fused(node, leaves, fused, encoded, tree):
     """Fill a node's leaf row with the fused scorer. encoded : int32[C], scratch"""
     representative = leaves.representative[node]
-    allocatable, requested, bonus, kind = leaves.allocatable[representative], leaves.requested[node], leaves.bonus[representative], leaves.kind[representative]
+    allocatable, requested, bonus, kind = (
+        leaves.allocatable[representative],
+        leaves.requested[node],
+        leaves.bonus[representative],
+        leaves.kind[representative],
+    )
     request, first = leaves.request, _strip_index(tree, 0, node, 0)
     if is_fixed_point_exact(allocatable, requested, fused, leaves.fixed_point):
         size_class = leaves.fixed_point.size_class[representative]
-        score_fixed_point(allocatable, requested, request, bonus, fused, leaves.fixed_point, leaves.allowed, kind, tree.best, first, size_class)
+        score_fixed_point(
+            allocatable,
+            requested,
+            request,
+            bonus,
+            fused,
+            leaves.fixed_point,
+            leaves.allowed,
+            kind,
+            tree.best,
+            first,
+            size_class,
+        )
         for r in range(request.shape[0]):
             free = allocatable[r] - requested[r]
             if free < leaves.max_request[r] and r != fused.first and r != fused.second:
@@ -178,7 +195,13 @@ def _score_leaf_general(node, leaves, scoring, encoded, buffers, tree):
 @inlined_kernel
 def _recompute_strip(tree, level, parent, strip, random_ties):
     """Recompute one strip of a parent from its eight children at `level`, and return whether it changed."""
-    rows, low_ties, high_ties, old_best, old_ties = tree.best, tree.low_ties, tree.high_ties, tree.old_best, tree.old_low_ties
+    rows, low_ties, high_ties, old_best, old_ties = (
+        tree.best,
+        tree.low_ties,
+        tree.high_ties,
+        tree.old_best,
+        tree.old_low_ties,
+    )
     child, row = _strip_index(tree, level, parent * FANOUT, strip), _strip_index(tree, level + 1, parent, strip)
     if not random_ties:
         return recompute_parent(rows, child, row, None, 0, None, 0, None, None)
@@ -190,23 +213,54 @@ def _recompute_strip(tree, level, parent, strip, random_ties):
         return recompute_parent(rows, child, row, low_ties, below, low_ties, above, None, None)
     if level == 2:
         return recompute_parent(rows, child, row, low_ties, below, high_ties, above - low_ties.shape[0], None, None)
-    return recompute_parent(rows, child, row, high_ties, below - low_ties.shape[0], high_ties, above - low_ties.shape[0], None, None)
+    return recompute_parent(
+        rows, child, row, high_ties, below - low_ties.shape[0], high_ties, above - low_ties.shape[0], None, None
+    )
 
 
 @inlined_kernel
 def _update_strip(tree, level, index, strip):
     """Update one strip of a parent from the child that changed, and return whether it changed. Random ties only."""
-    rows, low_ties, high_ties, old_best, old_low_ties, old_high_ties = tree.best, tree.low_ties, tree.high_ties, tree.old_best, tree.old_low_ties, tree.old_high_ties
+    rows, low_ties, high_ties, old_best, old_low_ties, old_high_ties = (
+        tree.best,
+        tree.low_ties,
+        tree.high_ties,
+        tree.old_best,
+        tree.old_low_ties,
+        tree.old_high_ties,
+    )
     child, row = _strip_index(tree, level, index, strip), _strip_index(tree, level + 1, index // FANOUT, strip)
     leaf_strips = tree.offset[1] * tree.strips
     below, above = child - leaf_strips, row - leaf_strips
     if level == 1:
         result = update_parent(rows, child, row, old_best, low_ties, below, old_low_ties, low_ties, above, old_low_ties)
     elif level == 2:
-        result = update_parent(rows, child, row, old_best, low_ties, below, old_low_ties, high_ties, above - low_ties.shape[0], old_high_ties)
+        result = update_parent(
+            rows,
+            child,
+            row,
+            old_best,
+            low_ties,
+            below,
+            old_low_ties,
+            high_ties,
+            above - low_ties.shape[0],
+            old_high_ties,
+        )
     else:
         high_below = below - low_ties.shape[0]
-        result = update_parent(rows, child, row, old_best, high_ties, high_below, old_high_ties, high_ties, above - low_ties.shape[0], old_high_ties)
+        result = update_parent(
+            rows,
+            child,
+            row,
+            old_best,
+            high_ties,
+            high_below,
+            old_high_ties,
+            high_ties,
+            above - low_ties.shape[0],
+            old_high_ties,
+        )
     if result == UNRESOLVED:
         _recompute_strip(tree, level, index // FANOUT, strip, True)
     return result != SAME
@@ -361,7 +415,9 @@ def _update_node(node, tree, leaves, blocks, fused, random_ties, encoded):
 
 
 @no_refcount_kernel
-def _place_until_interrupted(cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded):
+def _place_until_interrupted(
+    cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded
+):
     """Place pods from cursor[0] on, and return the status code that ended the loop. cursor[2] is the last changed node.
     """
     random_ties, seed, pod_row = tie_break
@@ -419,7 +475,9 @@ def rescore(nodes, tree, leaves, blocks, scoring, fused, random_ties):
 
 
 @kernel
-def place_by_tree(cursor, stop, pod_class, classes, tree, leaves, blocks, scoring, fused, departures, tie_break, stops, chosen):
+def place_by_tree(
+    cursor, stop, pod_class, classes, tree, leaves, blocks, scoring, fused, departures, tie_break, stops, chosen
+):
     """Place pods in order, keeping the tree, the blocks and node usage up to date.
 
     cursor     : int64[3]  the next pod, the next departure and a scratch node row; updated in place. cursor[0] ends
@@ -435,7 +493,9 @@ def place_by_tree(cursor, stop, pod_class, classes, tree, leaves, blocks, scorin
     """
     encoded, buffers = _scratch(leaves.request)
     while True:
-        status = _place_until_interrupted(cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded)
+        status = _place_until_interrupted(
+            cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded
+        )
         if status <= _STOPPED:
             return
         _finish_update(cursor[2], tree, leaves, blocks, scoring, fused, tie_break[0], encoded, buffers)

@@ -133,7 +133,9 @@ class EncodedProblem:
         request, (held, nonzero_request, scored) = pods.requests[first], snapshot.incoming.amounts(first)
         node_amounts = (nodes.allocatable, nodes.requested, snapshot.nonzero)
         pod_amounts = (request.T, held.T, nonzero_request.T, scored.T)
-        units = _exact_units(node_amounts, pod_amounts, _evictable_amounts(policy, snapshot), _max_pods_per_node(nodes, pods))
+        units = _exact_units(
+            node_amounts, pod_amounts, _evictable_amounts(policy, snapshot), _max_pods_per_node(nodes, pods)
+        )
         if units is None:
             return None
         all_equal = all(np.array_equal(request, other) for other in (held, nonzero_request, scored))
@@ -336,10 +338,17 @@ def fused_scorer(problem: EncodedProblem) -> FusedScorer | None:
     rows = resource_sets[0] if resource_sets and resource_sets[0] == resource_sets[-1] else []
     other_weight = weight.sum() - weight[index] - balance_weight
     resource_weights = scoring.resource_weight[index][rows] if weight[index] else np.zeros(len(rows))
-    usable = len(rows) == 2 and not other_weight and not scoring.scalar[rows].any() and resource_weights.max(initial=0.0) <= 1_000
+    usable = (
+        len(rows) == 2
+        and not other_weight
+        and not scoring.scalar[rows].any()
+        and resource_weights.max(initial=0.0) <= 1_000
+    )
     if not usable or problem.allocatable.max(initial=0.0) >= 2**40:
         return None
-    return FusedScorer(rows[0], rows[1], index == allocation_plugins[0], np.array([weight[index], *resource_weights, balance_weight]))
+    return FusedScorer(
+        rows[0], rows[1], index == allocation_plugins[0], np.array([weight[index], *resource_weights, balance_weight])
+    )
 
 
 # -- running ------------------------------------------------------------------------

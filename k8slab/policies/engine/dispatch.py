@@ -96,7 +96,13 @@ def place(
     if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, ties)):
         return place_by_tree(problem, run, report)
     groups = GroupedScan(problem, run)
-    no_groups = "pods depart during placement" if departures is not None else groups.unsupported_reason() if all_nodes else _SAMPLED
+    no_groups = (
+        "pods depart during placement"
+        if departures is not None
+        else groups.unsupported_reason()
+        if all_nodes
+        else _SAMPLED
+    )
     if path == "groups" and no_groups:
         others = "path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path 'groups': {no_groups}. Use {others}.")
@@ -107,7 +113,9 @@ def place(
 
 def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> Decisions:
     """Place pods of several profiles: by a compiled scan if every profile allows one."""
-    compilable = not (_cannot_apply_departures(run) or any(_cannot_scan(profile, run.snapshot) for profile in run.policy.profiles))
+    compilable = not (
+        _cannot_apply_departures(run) or any(_cannot_scan(profile, run.snapshot) for profile in run.policy.profiles)
+    )
     scan = RoutedScan.from_run(run) if compilable and path in (None, "scan") else None
     if scan is not None:
         return scan.place_all(report)

@@ -54,7 +54,9 @@ class Grouping:
     member: Ints32
 
     @classmethod
-    def build(cls, inter_pod: InterPodTables, static_tables: StaticTables, usage: NodeUsage, pods_per_selector: Ints) -> Grouping:
+    def build(
+        cls, inter_pod: InterPodTables, static_tables: StaticTables, usage: NodeUsage, pods_per_selector: Ints
+    ) -> Grouping:
         """Group the nodes in their current state, given the number of pods of each selector class."""
         reads = _reads(inter_pod, len(pods_per_selector))
         fine, group = _groups(inter_pod, reads, static_tables)
@@ -182,13 +184,17 @@ def _list_starts(reads: Ints, inter_pod: InterPodTables, usage: NodeUsage, pods_
 
     increments, selector_classes = table_rows(inter_pod, INCREMENTS), len(pods_per_selector)
     selector_of_row = np.repeat(np.arange(selector_classes), np.diff(inter_pod.start[INCREMENTS])[:selector_classes])
-    expected_pods = np.bincount(increments[:, 0], weights=pods_per_selector[selector_of_row], minlength=len(inter_pod.counter))
+    expected_pods = np.bincount(
+        increments[:, 0], weights=pods_per_selector[selector_of_row], minlength=len(inter_pod.counter)
+    )
     capacity, nodes = np.zeros(selector_classes), inter_pod.layout.shape[1] if len(inter_pod.layout) else 0
     largest = {row: _largest_domain(inter_pod.layout[row]) for row in np.unique(reads[:, _LAYOUT]).tolist()}
     for selector_class, counter, layout in reads.tolist():
         capacity[selector_class] += expected_pods[counter] * largest[layout]
         if usage.totals[counter]:
-            capacity[selector_class] += (usage.counts[inter_pod.counter[counter, 1] + inter_pod.layout[layout]] != 0).sum()
+            capacity[selector_class] += (
+                usage.counts[inter_pod.counter[counter, 1] + inter_pod.layout[layout]] != 0
+            ).sum()
     return np.cumsum([0, *np.minimum(capacity, nodes)]).astype(np.int64)
 
 

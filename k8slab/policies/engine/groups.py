@@ -60,7 +60,13 @@ class GroupedScan(Scan):
             return False
         plan = self._get_plan()
         fill_ns = _FILL_NS * problem.nodes * problem.classes / pods
-        pod_ns = _POD_NS + _CLASS_NS * problem.classes + _GROUP_NS * len(plan.size) + _LISTED_NS * plan.mean_list_length + fill_ns
+        pod_ns = (
+            _POD_NS
+            + _CLASS_NS * problem.classes
+            + _GROUP_NS * len(plan.size)
+            + _LISTED_NS * plan.mean_list_length
+            + fill_ns
+        )
         return pod_ns < _SCAN_NODE_NS * problem.nodes and self._bytes(plan) <= tree.TREE_BYTES
 
     def _get_plan(self) -> Grouping:
@@ -92,7 +98,11 @@ class GroupedScan(Scan):
             return self._run.decisions("groups")
         plan, self._grouped = self._get_plan(), True
         self._fused = fused_scorer(self._problem)
-        self._forest, self._marks, self._inputs = self._empty_forest(plan), self._empty_marks(plan), self._forest_inputs()
+        self._forest, self._marks, self._inputs = (
+            self._empty_forest(plan),
+            self._empty_marks(plan),
+            self._forest_inputs(),
+        )
         self._scratch, self._updates = self._allocate_scratch(plan), self._initial_updates()
         in_batches(0, len(self._problem.pod_class), self.place, report)
         return self._run.decisions("groups")
@@ -168,19 +178,28 @@ class GroupedScan(Scan):
         from k8slab.kernels.scheduling.inter_pod import HARD_SPREAD
         from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 
-        selector_class, counters, entries = self._classes.key[SELECTOR_KEY], len(self._usage.totals), int(plan.start[-1])
+        selector_class, counters, entries = (
+            self._classes.key[SELECTOR_KEY],
+            len(self._usage.totals),
+            int(plan.start[-1]),
+        )
         capacity = np.diff(plan.start)
         classes = np.argsort(selector_class, kind="stable")
         class_start = np.searchsorted(selector_class[classes], np.arange(len(plan.start)))
         rank = np.empty_like(classes)
         rank[classes] = np.arange(len(classes)) - class_start[selector_class[classes]]
-        score_start, amount_start = _starts(capacity * np.diff(class_start)), _starts(capacity * np.diff(plan.read_start))
+        score_start, amount_start = (
+            _starts(capacity * np.diff(class_start)),
+            _starts(capacity * np.diff(plan.read_start)),
+        )
         zeros, tracked = np.zeros_like(plan.start), np.zeros(counters + 1, dtype=np.int64)
         tracked[table_rows(self._inter_pod, HARD_SPREAD)[:, 0]] = 1
         unset = np.zeros_like(tracked)
         return Marks(
             # In the order of the column constants in group_counts.
-            selectors=np.column_stack([plan.start, zeros, zeros, score_start, amount_start, plan.read_start, class_start]),
+            selectors=np.column_stack(
+                [plan.start, zeros, zeros, score_start, amount_start, plan.read_start, class_start]
+            ),
             entries=np.empty((entries, 4), dtype=np.int32),
             head=np.full(self._problem.nodes, -1, dtype=np.int32),
             cells=np.zeros((entries, 2), dtype=np.int32),
@@ -245,7 +264,9 @@ def _fused_weights(fused: FusedScorer | None, adjusted: bool) -> npt.NDArray[np.
     return np.array([[allocation_weight, *resource_weights, 0.0], [0.0, *resource_weights, balance_weight]])
 
 
-def _forest_updates(initial: bool, nodes: Ints, representative: Ints | None = None, slots: Ints | None = None) -> ForestUpdates:
+def _forest_updates(
+    initial: bool, nodes: Ints, representative: Ints | None = None, slots: Ints | None = None
+) -> ForestUpdates:
     from k8slab.kernels.scheduling.group_placement import ForestUpdates
 
     slots = np.zeros((0, 2), dtype=np.int64) if slots is None else slots

@@ -61,7 +61,11 @@ def kernel_supports(policy: Policy) -> bool:
     """Return whether the kernel implements a policy's preemption and its filters, apart from inter-pod ones."""
     kinds = [type(item) for item in policy.filters]
     supported = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *INTER_POD_FILTERS}
-    if type(policy.post_filter) is not DefaultPreemption or plugins.NodeResourcesFit not in kinds or {*kinds} - supported:
+    if (
+        type(policy.post_filter) is not DefaultPreemption
+        or plugins.NodeResourcesFit not in kinds
+        or {*kinds} - supported
+    ):
         return False
     # A node that fails the fit check is a preemption candidate regardless of any static filter that runs later.
     return {*kinds[kinds.index(plugins.NodeResourcesFit) :]}.isdisjoint(STATIC_FILTERS)
@@ -84,7 +88,9 @@ class BatchPreemptor:
     The caller passes pods in order, and applies each result to its own arrays.
     """
 
-    def __init__(self, run: PlacementRun, problem: EncodedProblem, resource_only: Callable[[int], bool] = lambda pod: True) -> None:
+    def __init__(
+        self, run: PlacementRun, problem: EncodedProblem, resource_only: Callable[[int], bool] = lambda pod: True
+    ) -> None:
         from k8slab.kernels.scheduling import preemption
 
         self._run = run
@@ -95,7 +101,10 @@ class BatchPreemptor:
         self._bound_row = _by_importance(run.snapshot.placed)
         self._bound_record = np.argsort(self._bound_row)
         columns = run.snapshot.nodes
-        self._nodes, self._records = empty_nodes(columns.allocatable, columns.requested), _pod_records(run, self._bound_row)
+        self._nodes, self._records = (
+            empty_nodes(columns.allocatable, columns.requested),
+            _pod_records(run, self._bound_row),
+        )
         preemption.link_bound_pods(run.snapshot.placed.node_rows[self._bound_row], self._nodes, self._records)
         self._scratch = search_scratch(columns.requested.shape, len(self._records.rows), columns.objects.budgets)
         self._searches = {
@@ -154,7 +163,9 @@ class BatchPreemptor:
         )  # fmt: skip
         if node < 0:
             return False
-        run.record_preemption(pod, node, [self._eviction(record, node, pod) for record in self._scratch.victims[:victims].tolist()])
+        run.record_preemption(
+            pod, node, [self._eviction(record, node, pod) for record in self._scratch.victims[:victims].tolist()]
+        )
         return True
 
     def _eviction(self, record: int, node: int, preemptor: int) -> Eviction:
@@ -179,8 +190,13 @@ class BatchPreemptor:
 
     def _budget_nodes(self, budget: int) -> Ints:
         """Return the nodes of a budget's pods, possibly including pods that were evicted."""
-        protected = np.searchsorted(self._records.budget_start, np.flatnonzero(self._records.budgets == budget), "right") - 1
-        bound, pods = protected[protected < self._bound_count], protected[protected >= self._bound_count] - self._bound_count
+        protected = (
+            np.searchsorted(self._records.budget_start, np.flatnonzero(self._records.budgets == budget), "right") - 1
+        )
+        bound, pods = (
+            protected[protected < self._bound_count],
+            protected[protected >= self._bound_count] - self._bound_count,
+        )
         chosen = self._run.chosen[pods]
         return np.concatenate([self._run.snapshot.placed.node_rows[self._bound_row[bound]], chosen[chosen >= 0]])
 
@@ -289,7 +305,9 @@ def _pod_records(run: PlacementRun, bound: Ints) -> PodRecords:
     from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, PodRecords
 
     pod_sets = ((run.snapshot.bound, bound), (run.snapshot.incoming, np.arange(len(run.snapshot.pods))))
-    rows = np.empty((sum(len(indices) for _, indices in pod_sets), HELD + len(run.snapshot.nodes.schema)), dtype=np.int64)
+    rows = np.empty(
+        (sum(len(indices) for _, indices in pod_sets), HELD + len(run.snapshot.nodes.schema)), dtype=np.int64
+    )
     rows[:, NEXT] = -1
     rows[:, PRIORITY] = np.concatenate([pod_set.pods.priority[indices] for pod_set, indices in pod_sets])
     rows[:, STARTED] = np.concatenate([pod_set.pods.started_ns[indices] for pod_set, indices in pod_sets])

@@ -167,7 +167,9 @@ class Scan:
         lists = ((HARD_SPREAD, selector_class), (AFFINITY, selector_class), (CONFLICTING_PORTS, port))
         if any(start[table, index] < start[table, index + 1] for table, index in lists):
             return False
-        anti_affinity = self._inter_pod.rows[start[ANTI_AFFINITY, selector_class] : start[ANTI_AFFINITY, selector_class + 1], 0]
+        anti_affinity = self._inter_pod.rows[
+            start[ANTI_AFFINITY, selector_class] : start[ANTI_AFFINITY, selector_class + 1], 0
+        ]
         return not self._usage.totals[anti_affinity].any()
 
     def _count_pod(self, pod_set: PodSet, row: int, node: int, sign: int) -> list[tuple[int, int]]:
@@ -175,7 +177,9 @@ class Scan:
         usage, slots = self._usage, []
         usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
         usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
-        for number, increment in self._encoder.increments(int(pod_set.selector_class[row])) if len(usage.totals) else ():
+        for number, increment in (
+            self._encoder.increments(int(pod_set.selector_class[row])) if len(usage.totals) else ()
+        ):
             layout, first, _ = self._inter_pod.counter[number].tolist()
             slot = self._inter_pod.layout[layout, node]
             if slot > 0:
@@ -293,7 +297,11 @@ class InterPodEncoder:
     def keys(self) -> Ints:
         """Return int64[2, C]: each class's keys into the tables, by selector class and by port set."""
         selector_class = self._snapshot.incoming.selector_class
-        index = np.searchsorted(self._selector_classes, selector_class[self._first]) if len(selector_class) else np.zeros_like(self._first)
+        index = (
+            np.searchsorted(self._selector_classes, selector_class[self._first])
+            if len(selector_class)
+            else np.zeros_like(self._first)
+        )
         return np.array([index, self._ports])
 
     def tables(self) -> InterPodTables:
@@ -307,8 +315,14 @@ class InterPodEncoder:
         tables: list[list[list[Row]]] = [
             [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
             [[self._soft(spread, prepared.usable) for spread in prepared.soft] for prepared in soft],
-            [[self._counter_and_layout(item) for item in (*prepared.existing, *prepared.anti_affinity)] for prepared in required],
-            [[(*self._counter_and_layout(item), int(prepared.matches_self)) for item in prepared.affinity] for prepared in required],
+            [
+                [self._counter_and_layout(item) for item in (*prepared.existing, *prepared.anti_affinity)]
+                for prepared in required
+            ],
+            [
+                [(*self._counter_and_layout(item), int(prepared.matches_self)) for item in prepared.affinity]
+                for prepared in required
+            ],
             [[(*self._counter_and_layout(item), item.weight) for item in prepared.scored] for prepared in preferred],
             [self.increments(selector_class) for selector_class in self._selector_classes],
             [self._conflicting(spec) for spec in self._port_specs],
@@ -336,7 +350,9 @@ class InterPodEncoder:
     def _prepared(self, items: Iterable[object], kind: type, default: Any) -> list[Any]:
         """Return the data that a plugin type prepared for each selector class with pods to schedule."""
         results = [self._snapshot.prepared(item) or {} for item in items if type(item) is kind]
-        return [results[0].get(selector_class, default) if results else default for selector_class in self._selector_classes]
+        return [
+            results[0].get(selector_class, default) if results else default for selector_class in self._selector_classes
+        ]
 
     def _hard(self, spread: SpreadCount) -> Row:
         limit = spread.constraint.max_skew - spread.self_match
@@ -364,7 +380,9 @@ class InterPodEncoder:
         """Return the (counter, increment) pairs for a pod of a selector class."""
         if selector_class not in self._increments_cache:
             increments = [int(counter.gain[selector_class]) for counter in self._snapshot.counters]
-            self._increments_cache[selector_class] = [(number, increment) for number, increment in enumerate(increments) if increment]
+            self._increments_cache[selector_class] = [
+                (number, increment) for number, increment in enumerate(increments) if increment
+            ]
         return self._increments_cache[selector_class]
 
     def _counter(self) -> tuple[Ints, npt.NDArray[np.bool_]]:

@@ -176,7 +176,8 @@ class _TreePlacer:
             node_row = change.node_row
             self._leaves.requested[node_row] = self._preemptions.requested[node_row] // self._problem.units[:, 0]
             rescore(
-                np.array([node_row]), self._tree, self._leaves, self._blocks, self._scoring, self._fused, self._tie_break[0]
+                np.array([node_row]), self._tree, self._leaves, self._blocks, self._scoring, self._fused,
+                self._tie_break[0]
             )
 
 
@@ -219,7 +220,9 @@ def _fixed_point_scorer(problem: EncodedProblem, request: Floats, fused: FusedSc
         return FixedPointScorer(np.zeros(2, np.int32), 0, np.zeros((1, 0), np.int32), size, np.zeros((0, 0), np.int32))
     allocation_weight, first, second, balance = fused.weight.tolist()
     total_weight = int(first + second)
-    mean_factor = np.array([first, second]) * (-(-(1 << MEAN_BITS) // total_weight) if 0 < total_weight <= MAX_WEIGHT else 0)
+    mean_factor = np.array([first, second]) * (
+        -(-(1 << MEAN_BITS) // total_weight) if 0 < total_weight <= MAX_WEIGHT else 0
+    )
     resource_rows = [fused.first, fused.second]
     balances = np.where(request[resource_rows].sum(axis=0) > 0, balance, 0).astype(np.int32)
     sizes, size_samples = group_by_columns(*problem.allocatable[resource_rows])
@@ -229,10 +232,14 @@ def _fixed_point_scorer(problem: EncodedProblem, request: Floats, fused: FusedSc
         scaled_request = np.zeros((0, request.shape[1]), np.int32)
     else:
         size = sizes
-    return FixedPointScorer(mean_factor.astype(np.int32), int(allocation_weight), np.ascontiguousarray(balances[None]), size, scaled_request)
+    return FixedPointScorer(
+        mean_factor.astype(np.int32), int(allocation_weight), np.ascontiguousarray(balances[None]), size, scaled_request
+    )
 
 
-def static_filter_results(problem: EncodedProblem, run: PlacementRun) -> tuple[npt.NDArray[np.int32], Ints, npt.NDArray[np.bool_]]:
+def static_filter_results(
+    problem: EncodedProblem, run: PlacementRun
+) -> tuple[npt.NDArray[np.int32], Ints, npt.NDArray[np.bool_]]:
     """Run the static filters once per constraint class.
 
     Returns each pod class's constraint class, int32[C], one pod of each, int64[S], and the allowed nodes, bool[N, S].
@@ -307,7 +314,9 @@ def _aligned(rows: int, dtype: type[np.unsignedinteger[Any]]) -> npt.NDArray[Any
     return memory[start : start + size].view(dtype).reshape(rows, LANES)
 
 
-def block_groups(problem: EncodedProblem, kind: npt.NDArray[np.int32] | None = None) -> tuple[npt.NDArray[np.int32], Ints]:
+def block_groups(
+    problem: EncodedProblem, kind: npt.NDArray[np.int32] | None = None
+) -> tuple[npt.NDArray[np.int32], Ints]:
     """Group the nodes that may share a block. Return each node's group, int32[N], and one node per group, int64[G].
 
     Nodes of a group must have the same kind, static score and set of resources. If there are few node sizes, groups are
@@ -315,7 +324,9 @@ def block_groups(problem: EncodedProblem, kind: npt.NDArray[np.int32] | None = N
     """
     kinds = np.zeros(problem.nodes) if kind is None else kind
     by_size = group_by_columns(*problem.allocatable, kinds, problem.bonus)
-    return by_size if len(by_size[1]) <= MAX_GROUPS else group_by_columns(*(problem.allocatable > 0), kinds, problem.bonus)
+    return (
+        by_size if len(by_size[1]) <= MAX_GROUPS else group_by_columns(*(problem.allocatable > 0), kinds, problem.bonus)
+    )
 
 
 def build_blocks(problem: EncodedProblem, leaves: LeafInputs, fused: FusedScorer, spare: int = 0) -> Blocks:

@@ -190,7 +190,11 @@ class IndexedPlacer:
         """Return a node row for each pending pod, decided in order; -1 where no node fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
         classes = self._prepare(rows)
-        chosen = None if classes is None or np.count_nonzero(self._built.needs_fallback[classes]) else self._place(rows, classes)
+        chosen = (
+            None
+            if classes is None or np.count_nonzero(self._built.needs_fallback[classes])
+            else self._place(rows, classes)
+        )
         if chosen is None:
             self._stale.clear()
             return self._fallback.place(rows)
@@ -217,9 +221,13 @@ class IndexedPlacer:
             spreads = table.soft.for_nodes(self._state.node_columns(), table.rows, self._match_counts.counts)
             if spreads is None:
                 return None
-            place_spread(classes, table.column, rows, table.index, table.rows, spreads, self._tie_break, nominations, chosen)
+            place_spread(
+                classes, table.column, rows, table.index, table.rows, spreads, self._tie_break, nominations, chosen
+            )
         else:
-            kernels.score_index.place_each(table.column[classes], rows, table.index, self._tie_break, nominations, chosen)
+            kernels.score_index.place_each(
+                table.column[classes], rows, table.index, self._tie_break, nominations, chosen
+            )
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # The caller may not bind these pods, so their nodes must be read from the state again.
@@ -246,7 +254,9 @@ class IndexedPlacer:
         self._has_nominations = self._has_nominations and bool((self._state.pod_nominated >= 0).any())
         return self._has_nominations
 
-    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
+    def fast_forward(
+        self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
+    ) -> FastForwardResult | None:
         """Fast-forward through an interval, or return None if that is not possible. See `FastForwardPlacerPort` for the contract.
         """
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
@@ -258,7 +268,12 @@ class IndexedPlacer:
             return None
         # An arriving pod can emit three events, a pending pod two, and a running pod or a joining node one.
         max_events = len(interval.completions.row) + arrivals + 2 * len(interval.pods.row) + len(templates)
-        events = EventBuffer(_empty_ints(max_events), np.empty(max_events, dtype=np.int8), _empty_ints(max_events), _empty_ints(max_events))
+        events = EventBuffer(
+            _empty_ints(max_events),
+            np.empty(max_events, dtype=np.int8),
+            _empty_ints(max_events),
+            _empty_ints(max_events),
+        )
         failed_ns, failed = _empty_ints(arrivals), _empty_ints(arrivals)
         queue = np.concatenate([interval.queue, failed])
         input_tuples = self._to_index_input(interval, classes, joins).as_tuples()
@@ -268,7 +283,9 @@ class IndexedPlacer:
         if joined < len(templates):
             table.truncate(node_count + joined)
         events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
-        return FastForwardResult(events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures])
+        return FastForwardResult(
+            events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures]
+        )
 
     def _to_index_input(self, interval: FastForwardInput, classes: Ints, joins: NodeJoins) -> FastForwardInput:
         """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""
@@ -281,7 +298,9 @@ class IndexedPlacer:
             index_only = table.index_only[classes[:pod_count]]
             may_wait, may_bind = may_wait & index_only, may_bind & index_only
         pods = IntervalPods(row, columns[:pod_count], lifetime_ns, priority, may_wait, may_bind, *queue_state)
-        completions = Completions(completions.at_ns, completions.row, columns[pod_count:], table.position[completions.node])
+        completions = Completions(
+            completions.at_ns, completions.row, columns[pod_count:], table.position[completions.node]
+        )
         return FastForwardInput(before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans)
 
     def _add_joining_nodes(self, joins: NodeJoins, templates: Sequence[NodeTemplate]) -> NodeJoins | None:
@@ -313,7 +332,11 @@ class IndexedPlacer:
         if not is_node_local(self._policy, snapshot):
             return None
         allowed, class_bonus, cross_node = static_results(self._policy, snapshot, table.samples)
-        fits = not class_bonus.any() if not len(table.index.class_bonus) else class_bonus.min(initial=0) + table.score_offset >= 0
+        fits = (
+            not class_bonus.any()
+            if not len(table.index.class_bonus)
+            else class_bonus.min(initial=0) + table.score_offset >= 0
+        )
         if not (fits and table.fallback_columns[cross_node[table.constraint_class]].all()):
             return None
         return allowed[:, table.constraint_class] & ~table.fallback_columns, class_bonus[:, table.constraint_class]
@@ -345,11 +368,16 @@ class IndexedPlacer:
         self._synced_version += len(changes)
         event_types = {change.verb for change in changes}
         if "POD_UPDATED" in event_types:
-            self._invalidate_pods(np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"]))
+            self._invalidate_pods(
+                np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"])
+            )
         self._has_nominations |= "NOMINATED" in event_types
         if self._table is None:
             return
-        touched, self._stale = self._stale | _changed_nodes(entry for entry in changes if entry.verb not in OF_CONTAINERS), set()
+        touched, self._stale = (
+            self._stale | _changed_nodes(entry for entry in changes if entry.verb not in OF_CONTAINERS),
+            set(),
+        )
         in_sync = event_types.isdisjoint(_NODE_EVENTS) or self._sync_nodes(changes)
         if not in_sync or (touched and not self._sync_usage(_as_rows(touched))):
             self._table = None
@@ -491,7 +519,9 @@ class IndexedPlacer:
         sample = np.array(self._sample, dtype=np.int64)
         nodes = replace(self._state.node_columns(), nominated=None)
         snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
-        problem = EncodedProblem.from_snapshot(self._policy, snapshot) if is_node_local(self._policy, snapshot) else None
+        problem = (
+            EncodedProblem.from_snapshot(self._policy, snapshot) if is_node_local(self._policy, snapshot) else None
+        )
         # Static scores can be negative, so the score range can be twice the maximum.
         if problem is None or 2 * problem.max_score >= 2**31 - 1:
             self._supported = False
@@ -503,15 +533,23 @@ class IndexedPlacer:
         soft = build_soft_spread(self._policy, snapshot, self._match_counts)
         needs_fallback = depends_on_other_pods(self._policy, snapshot) | cross_node[class_constraints]
         # Classes that differ only in labels share a column.
-        amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, problem.pod_class]
-        column, first = group_equal_rows(np.column_stack([*amounts, class_constraints, needs_fallback]).astype(np.int64))
+        amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[
+            :, problem.pod_class
+        ]
+        column, first = group_equal_rows(
+            np.column_stack([*amounts, class_constraints, needs_fallback]).astype(np.int64)
+        )
         fallback_columns, class_constraints = needs_fallback[first], class_constraints[first]
         score_offset = -int(class_bonus.min(initial=0))
         capacity, column_classes = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2), problem.pod_class[first]
-        store = _allocate_index(problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any()))
+        store = _allocate_index(
+            problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any())
+        )
         store.bonus[:] = score_offset
         if problem.gpu_request is not None:
-            store = store._replace(gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes]))
+            store = store._replace(
+                gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes])
+            )
         index = _index_view(store, len(live_nodes))
         index.allocatable[:], index.requested[:] = problem.allocatable.T[live_nodes], problem.requested.T[live_nodes]
         if problem.adjusted:
@@ -526,7 +564,8 @@ class IndexedPlacer:
         max_removed = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
         self._table = _IndexState(
             store, index, live_nodes, position, max_removed, snapshot.pods, class_constraints, samples, problem.units,
-            ignores_node_labels(self._policy, snapshot.pods), column.astype(np.int64), fallback_columns, needs_fallback, score_offset, soft,
+            ignores_node_labels(self._policy, snapshot.pods), column.astype(np.int64), fallback_columns, needs_fallback,
+            score_offset, soft,
         )  # fmt: skip
         self._stale.clear()
 
@@ -534,7 +573,14 @@ class IndexedPlacer:
         return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._sample):,} classes>"
 
 
-def _allocate_index(problem: EncodedProblem, column_classes: npt.NDArray[np.int32], nodes: int, random_ties: bool, *, has_class_bonus: bool) -> ScoreIndex:
+def _allocate_index(
+    problem: EncodedProblem,
+    column_classes: npt.NDArray[np.int32],
+    nodes: int,
+    random_ties: bool,
+    *,
+    has_class_bonus: bool,
+) -> ScoreIndex:
     """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
     from k8slab.kernels.scheduling.scan import REQUEST
@@ -546,7 +592,9 @@ def _allocate_index(problem: EncodedProblem, column_classes: npt.NDArray[np.int3
         levels.append(levels[-1] + rows + -rows % FANOUT)
         rows = -(-rows // FANOUT)
     levels.append(levels[-1] + rows + -rows % FANOUT)
-    amount = np.ascontiguousarray(np.array([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, :, column_classes])
+    amount = np.ascontiguousarray(
+        np.array([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, :, column_classes]
+    )
     allocation_weight, *resource_weights, balance_weight = np.zeros(4) if fused is None else fused.weight
     return ScoreIndex(
         encoded=np.zeros((strips, levels[-1], LANES), dtype=np.int32),

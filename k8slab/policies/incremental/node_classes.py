@@ -15,7 +15,12 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 # For a pod without a spec, the static result of these filters depends only on the node's state and taints.
-_LABEL_FREE_FILTERS: Final = (plugins.NodeUnschedulable, plugins.NodeName, plugins.TaintToleration, plugins.NodeResourcesFit)
+_LABEL_FREE_FILTERS: Final = (
+    plugins.NodeUnschedulable,
+    plugins.NodeName,
+    plugins.TaintToleration,
+    plugins.NodeResourcesFit,
+)
 
 
 def ignores_node_labels(policy: Policy, pods: PodColumns) -> bool:
@@ -29,7 +34,12 @@ def ignores_node_labels(policy: Policy, pods: PodColumns) -> bool:
 
 def node_key(nodes: NodeColumns, row: int, ignore_labels: bool) -> Any:
     """Return a key that is equal for nodes with equal static filter results."""
-    attributes = nodes.state.item(row), nodes.alive.item(row), nodes.taints.codes.item(row), nodes.images.codes.item(row)
+    attributes = (
+        nodes.state.item(row),
+        nodes.alive.item(row),
+        nodes.taints.codes.item(row),
+        nodes.images.codes.item(row),
+    )
     if ignore_labels:
         return attributes
     labels = tuple(int(column.codes[row]) for column in nodes.labels.values())

@@ -21,7 +21,9 @@ class RoutedPlacer:
         self._mixed = Placer(policy, state, seed=seed)
         # Profiles that sample nodes share a search position, which a single Placer must keep.
         indexed = policy.profiles if policy.sampling is None else ()
-        self._by_profile = {profile: IndexedPlacer(profile.with_ties(policy.ties), state, seed=seed) for profile in indexed}
+        self._by_profile = {
+            profile: IndexedPlacer(profile.with_ties(policy.ties), state, seed=seed) for profile in indexed
+        }
         self._last: IndexedPlacer | Placer = self._mixed
 
     def place(self, pod_rows: Ints) -> Ints:

@@ -67,13 +67,17 @@ def build_soft_spread(policy: Policy, snapshot: SchedulingSnapshot, match_counts
         return None
     # Only kube-scheduler's system default constraints tolerate nodes without the topology key.
     strict_by_key = {constraint.topology_key: False for _, constraint in pairs}
-    strict_by_key |= {constraint.topology_key: True for pod, constraint in pairs if pods.spec(pod).spread or item.defaults}
+    strict_by_key |= {
+        constraint.topology_key: True for pod, constraint in pairs if pods.spec(pod).spread or item.defaults
+    }
     keys = tuple(strict_by_key)
     spreads = SpreadTables(
         first=np.cumsum([0, *map(len, by_pod)]),
         key=np.array([keys.index(constraint.topology_key) for _, constraint in pairs], dtype=np.int64),
         host=np.array([constraint.topology_key == HOSTNAME for _, constraint in pairs], dtype=np.bool_),
-        group=match_counts.register([(pods.namespaces[pod] or "", constraint.selector or ()) for pod, constraint in pairs]),
+        group=match_counts.register(
+            [(pods.namespaces[pod] or "", constraint.selector or ()) for pod, constraint in pairs]
+        ),
         skew=np.array([constraint.max_skew - 1 for _, constraint in pairs], dtype=np.float64),
         domain=np.zeros((len(keys), 0), dtype=np.int64),
         match_counts=match_counts.counts,

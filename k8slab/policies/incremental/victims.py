@@ -84,7 +84,9 @@ class VictimFinder:
         self._state = state
         self._seed = seed
         spreads = [item for item in policy.filters if isinstance(item, PodTopologySpread)]
-        self._supported = kernel_supports(policy) and not any(constraint.hard for item in spreads for constraint in item.defaults or ())
+        self._supported = kernel_supports(policy) and not any(
+            constraint.hard for item in spreads for constraint in item.defaults or ()
+        )
         self._spec_count = 0
         self._anti_affinity_terms: list[PodTerm] = []
         self._synced_version = -1
@@ -95,8 +97,16 @@ class VictimFinder:
         """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `candidates`."""
         self._sync_specs()
         spec = pod.spec(0)
-        constrained = spec.ports or spec.gates or spec.affinity or spec.anti_affinity or any(constraint.hard for constraint in spec.spread)
-        return self._supported and not constrained and not (self._anti_affinity_terms and self._matches_anti_affinity(pod))
+        constrained = (
+            spec.ports
+            or spec.gates
+            or spec.affinity
+            or spec.anti_affinity
+            or any(constraint.hard for constraint in spec.spread)
+        )
+        return (
+            self._supported and not constrained and not (self._anti_affinity_terms and self._matches_anti_affinity(pod))
+        )
 
     def candidate_nodes(self, snapshot: SchedulingSnapshot, evaluation: Evaluation) -> CandidateNodes | None:
         """Return the candidate nodes for the first pod of a snapshot, which has inter-pod constraints.
@@ -131,7 +141,8 @@ class VictimFinder:
         )
 
     def find(
-        self, pod: PodColumns, nominated_row: int, budgets: Sequence[DisruptionBudget], candidates: CandidateNodes | None = None
+        self, pod: PodColumns, nominated_row: int, budgets: Sequence[DisruptionBudget],
+        candidates: CandidateNodes | None = None
     ) -> VictimSet | None:
         """Select victims for a single pod.
 
@@ -148,7 +159,9 @@ class VictimFinder:
         self._sync_budgets(budgets)
         state, priority = self._state, int(pod.priority[0])
         nominated_pods = np.flatnonzero(state.pod_nominated >= 0)
-        nominated_pods = nominated_pods[(state.pod_priority[nominated_pods] >= priority) & (nominated_pods != state.pod_row(pod.names[0]))]
+        nominated_pods = nominated_pods[
+            (state.pod_priority[nominated_pods] >= priority) & (nominated_pods != state.pod_row(pod.names[0]))
+        ]
         nominated_to, amounts = state.pod_nominated[nominated_pods], state.pod_request[nominated_pods]
         self._charge(nominated_to, amounts)
         if tracks_devices(self._policy):
@@ -167,7 +180,9 @@ class VictimFinder:
         nominated = np.column_stack([nominated_to, device_requests(names, requests)])
         return device_search(int(device_requests(names, pod.requests)[0]), free, size, held, nominated)
 
-    def _search(self, pod: PodColumns, priority: int, nominated_row: int, candidates: CandidateNodes | None) -> VictimSet | None:
+    def _search(
+        self, pod: PodColumns, priority: int, nominated_row: int, candidates: CandidateNodes | None
+    ) -> VictimSet | None:
         from k8slab.kernels.scheduling import preemption
 
         state, searches, nodes, scratch = self._state, self._searches, self._nodes, self._scratch
@@ -181,7 +196,9 @@ class VictimFinder:
         free = nodes.allocatable[potential] - nodes.requested[potential]
         fitting = potential[((request <= free) | (request <= 0) | ~searches.checked).all(axis=1)].tolist()
         gpus = scratch.gpus
-        if candidates is None and any(gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in fitting):
+        if candidates is None and any(
+            gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in fitting
+        ):
             return None
         if nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
             return None
@@ -239,7 +256,11 @@ class VictimFinder:
         if self._synced_version == state.version:
             return
         record = state.record(max(self._synced_version, 0))
-        if self._synced_version < 0 or state.pod_count > len(self._linked_to) or state.node_count > len(self._nodes.version):
+        if (
+            self._synced_version < 0
+            or state.pod_count > len(self._linked_to)
+            or state.node_count > len(self._nodes.version)
+        ):
             self._reset()
             moved = np.flatnonzero(state.pod_node >= 0)
         else:
@@ -280,14 +301,18 @@ class VictimFinder:
         if selectors != self._budget_selectors:
             self._budget_selectors = selectors
             self._records = self._records._replace(budget_start=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
-            self._scratch = self._scratch._replace(allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed))
+            self._scratch = self._scratch._replace(
+                allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed)
+            )
             self._nodes.version[:] += 1
         covered, budget_indices = len(self._records.budget_start) - 1, self._records.budgets
         if budgets and covered < state.pod_count:
             pods = state.pod_columns(np.arange(covered, state.pod_count))
             start, new_indices = budget_lists([budget_mask(budget, pods) for budget in budgets], len(pods))
             start = np.concatenate([self._records.budget_start, len(budget_indices) + start[1:]]).astype(np.int32)
-            self._records = self._records._replace(budget_start=start, budgets=np.concatenate([budget_indices, new_indices]))
+            self._records = self._records._replace(
+                budget_start=start, budgets=np.concatenate([budget_indices, new_indices])
+            )
         scratch = self._scratch
         if ((np.minimum(allowed, scratch.allowed) < scratch.max_needed) & (allowed != scratch.allowed)).any():
             # The change affects the budget violations on some node, so invalidate all dry runs.

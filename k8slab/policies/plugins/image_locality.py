@@ -36,7 +36,9 @@ class ImageLocality:
             total_bytes += size * decision.at(has_image)
         # A spec without images counts as one container whose image is on no node.
         high = _MAX_CONTAINER_BYTES * max(len(images), 1)
-        score: Floats = (100 * (np.clip(total_bytes, _MIN_BYTES, high) - _MIN_BYTES) // (high - _MIN_BYTES)).astype(np.float64)
+        score: Floats = (100 * (np.clip(total_bytes, _MIN_BYTES, high) - _MIN_BYTES) // (high - _MIN_BYTES)).astype(
+            np.float64
+        )
         return score
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
@@ -47,7 +49,11 @@ class ImageLocality:
     def by_itself(self, decision: Decision) -> Floats | None:
         """Return zeros if no node has one of the pod's images; else None, as the score depends on all nodes."""
         pod_images = {normalize_image(image) for image in decision.spec.images}
-        found = any(not pod_images.isdisjoint(item.names) for node_images in decision.nodes.images.values for item in node_images)
+        found = any(
+            not pod_images.isdisjoint(item.names)
+            for node_images in decision.nodes.images.values
+            for item in node_images
+        )
         return None if found else np.zeros(len(decision.nodes))
 
     def normalize(self, raw: Floats, decision: Decision) -> Floats:
@@ -73,7 +79,10 @@ def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, n
 
     The size is the one that the first such node reports.
     """
-    sizes = [next((item.size_bytes for item in node_images if image in item.names), -1) for node_images in nodes.images.values]
+    sizes = [
+        next((item.size_bytes for item in node_images if image in item.names), -1)
+        for node_images in nodes.images.values
+    ]
     size_at = np.array([*sizes, -1], dtype=np.int64)[nodes.images.codes]
     has_image = (size_at >= 0) & nodes.alive
     node_count, total = int(has_image.sum()), int(nodes.alive.sum())

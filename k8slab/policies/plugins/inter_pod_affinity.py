@@ -115,7 +115,10 @@ class InterPodAffinity:
         state = self._state_for(decision)
         unmet = ~self._satisfied(decision, state)
         no_nodes = np.zeros(len(decision.nodes), dtype=np.bool_)
-        conflicts = np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.anti_affinity] or [no_nodes]) & ~unmet
+        conflicts = (
+            np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.anti_affinity] or [no_nodes])
+            & ~unmet
+        )
         repelled = np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.existing] or [no_nodes])
         return [
             Refusal("node(s) didn't match pod affinity rules", unmet, final=True),
@@ -190,7 +193,9 @@ class _StateBuilder:
             for class_id in self._snapshot.incoming_classes
         }
 
-    def _build_class(self, class_id: int, existing: tuple[TermCount, ...], scoring: tuple[TermCount, ...]) -> AffinityState:
+    def _build_class(
+        self, class_id: int, existing: tuple[TermCount, ...], scoring: tuple[TermCount, ...]
+    ) -> AffinityState:
         spec = self._classes.spec(class_id)
         preferred = (*spec.near_preferred, *((-weight, term) for weight, term in spec.far_preferred))
         matches_all = np.logical_and.reduce([self._matched(term) for term in spec.affinity])
@@ -251,7 +256,11 @@ class _StateBuilder:
         return self._matches[term]
 
     def _selected_namespaces(self, namespace_selector: Selector | None) -> list[str]:
-        return [name for name, labels in self._namespace_labels.items() if namespace_selector and selects(namespace_selector, labels)]
+        return [
+            name
+            for name, labels in self._namespace_labels.items()
+            if namespace_selector and selects(namespace_selector, labels)
+        ]
 
     def _term_count(self, identity: tuple[Any, ...], key: str, gain: npt.NDArray[Any], weight: int = 0) -> TermCount:
         column = self._snapshot.domains(key)

@@ -73,7 +73,9 @@ class ResourceScore(ABC):
         for resource in self.resources:
             if resource not in schema.names and not is_known(resource):
                 raise UnknownName(f"resource of {self.name}", resource, schema.names)
-        selected = [(name, int(weight)) for name, weight in self.resources.items() if weight and self._is_scorable(name)]
+        selected = [
+            (name, int(weight)) for name, weight in self.resources.items() if weight and self._is_scorable(name)
+        ]
         return [(schema.index(name), weight) for name, weight in selected if name in schema.names]
 
     def weights(self, schema: ResourceSchema) -> Ints:
@@ -327,7 +329,8 @@ class BalancedAllocation(ResourceScore):
         fractions = np.minimum(1.0, decision.held_used[rows] / np.maximum(allocatable, 1))
         count = has_resource.sum(axis=0)
         total, squares, difference = (np.zeros(count.shape) for _ in range(3))
-        for row, present in zip(fractions, has_resource, strict=True):  # row by row, since float sums depend on the order
+        # row by row, since float sums depend on the order
+        for row, present in zip(fractions, has_resource, strict=True):
             total += np.where(present, row, 0.0)
             difference = np.where(present, row - difference, difference)
         mean = total / np.maximum(count, 1)

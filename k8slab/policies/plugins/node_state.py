@@ -52,7 +52,9 @@ class NodeUnschedulable:
 
 def _has_taint(taints: Codes[Taints], key: str) -> Mask:
     """Return the nodes, bool[N], that have a taint with this key. TaintToleration handles those."""
-    return np.array([*(any(taint.key == key for taint in node_taints) for node_taints in taints.values), False])[taints.codes]
+    return np.array([*(any(taint.key == key for taint in node_taints) for node_taints in taints.values), False])[
+        taints.codes
+    ]
 
 
 @dataclass(frozen=True)

@@ -144,7 +144,10 @@ class PodTopologySpread:
         spreads, spec = self._state_for(decision), decision.spec
         constraints = tuple(spread.constraint for spread in spreads.soft)
         has_node_constraints = spec.node_selector or spec.node_required
-        restricted = any((constraint.honor_affinity and has_node_constraints) or constraint.honor_taints or not constraint.selector for constraint in constraints)
+        restricted = any(
+            (constraint.honor_affinity and has_node_constraints) or constraint.honor_taints or not constraint.selector
+            for constraint in constraints
+        )
         return () if spreads.hard or restricted else constraints
 
     # -- filter -----------------------------------------------------------------
@@ -216,7 +219,9 @@ def _nodes_with_keys(snapshot: SchedulingSnapshot, keys: tuple[str, ...] | None)
     return mask
 
 
-def _count_by_domain(snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None) -> SpreadCount:
+def _count_by_domain(
+    snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None
+) -> SpreadCount:
     """Count a constraint's pods by domain, on the nodes that it includes and that have the keys in `scope`.
 
     If `scope` is None, a node without the topology key belongs to the domain of the empty value.
@@ -246,7 +251,10 @@ def _count_by_domain(snapshot: SchedulingSnapshot, class_id: int, constraint: Sp
             mask &= ~tainted(snapshot.nodes, tolerations)
         return mask
 
-    same_namespace, selected = classes.in_namespaces(lambda name: name == namespace), classes.selected(constraint.selector)
+    same_namespace, selected = (
+        classes.in_namespaces(lambda name: name == namespace),
+        classes.selected(constraint.selector),
+    )
     counter = snapshot.counter(
         identity,
         (domain, len(column.values)),
@@ -260,7 +268,9 @@ def _count_by_domain(snapshot: SchedulingSnapshot, class_id: int, constraint: Sp
     return SpreadCount(constraint, counter, domain, has_key, int(selected[class_id]))
 
 
-def _count_for_score(snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None) -> SpreadCount:
+def _count_for_score(
+    snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None
+) -> SpreadCount:
     """Count a soft constraint's pods: per node for the hostname key, otherwise per domain."""
     if constraint.topology_key != HOSTNAME:
         return _count_by_domain(snapshot, class_id, constraint, scope)
@@ -280,7 +290,9 @@ def default_selector(snapshot: SchedulingSnapshot, class_id: int) -> Selector:
     def matches(selector: Selector | None) -> bool:
         return bool(classes.selected(selector)[class_id])
 
-    return _selector_of_owners(snapshot.nodes.objects, classes.namespaces[class_id], classes.spec(class_id).owner, matches)
+    return _selector_of_owners(
+        snapshot.nodes.objects, classes.namespaces[class_id], classes.spec(class_id).owner, matches
+    )
 
 
 def _selector_of_owners(

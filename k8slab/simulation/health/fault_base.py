@@ -95,7 +95,9 @@ class Fault:
 
 
 def _span_ns(value: Any, where: str, least_ns: int) -> int:
-    return _cached_ns(value, where, least_ns) if isinstance(value, str) else duration_ns(value, where, least_ns=least_ns)
+    return (
+        _cached_ns(value, where, least_ns) if isinstance(value, str) else duration_ns(value, where, least_ns=least_ns)
+    )
 
 
 # Cached because it is called for every added node, and parsing a string takes as long as a draw.

@@ -58,7 +58,9 @@ class NodeTimelines:
         self._can_predraw = not correlated and heartbeats.cause_no_suspicion(NO_FAULTS, detector)
         targets = targets_of(world)
         self._samplers = [
-            make_fault_sampler(fault, InitialFaults(targets, drawn.take(drawn.source == k), world.until_ns, world.streams))
+            make_fault_sampler(
+                fault, InitialFaults(targets, drawn.take(drawn.source == k), world.until_ns, world.streams)
+            )
             for k, fault in enumerate(self._enabled)
         ]
 
@@ -113,7 +115,9 @@ class NodeTimelines:
             node_faults.add(drawn)
             self._world.sink.emit("faults", **truth_rows(self._enabled, drawn, self._world.until_ns))
             for row in affected:
-                self._by_node.setdefault(row, []).append(drawn.take(drawn.node_row == row) if len(affected) > 1 else drawn)
+                self._by_node.setdefault(row, []).append(
+                    drawn.take(drawn.node_row == row) if len(affected) > 1 else drawn
+                )
         if affected - new or not self._initial.cause_no_suspicion(drawn, self._detector):
             self._recompute_suspicions(np.array(sorted(new | affected), dtype=np.int64), now_ns)
 
@@ -146,7 +150,9 @@ class NodeTimelines:
             parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[old])))
         faults = _by_start(parts)
         index = np.searchsorted(rows, faults.node_row)
-        joined = np.array([-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64)
+        joined = np.array(
+            [-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64
+        )
         phase = np.where(old, initial.phase_ns[np.where(old, rows, 0)], 0) if initial_count else np.zeros_like(rows)
         beats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
         suspicions = beats.suspicions(self._detector, exhaustive=self._exhaustive)

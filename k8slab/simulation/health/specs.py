@@ -209,8 +209,12 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     controllers.add_pod_faults(enabled)
     if len(drawn.start_ns):
         world.sink.emit("faults", **truth_rows(enabled, drawn, world.until_ns))
-    world.on_join.append(JoinWatcher(lambda rows, at_ns: timelines.join(rows, at_ns, controllers.node_faults), timelines.first_fault_ns))
-    world.parts.update(lives=timelines, node_faults=controllers.node_faults, evictor=controllers.evictor, health=settings)
+    world.on_join.append(
+        JoinWatcher(lambda rows, at_ns: timelines.join(rows, at_ns, controllers.node_faults), timelines.first_fault_ns)
+    )
+    world.parts.update(
+        lives=timelines, node_faults=controllers.node_faults, evictor=controllers.evictor, health=settings
+    )
 
 
 def build_preemption(world: World) -> None:
@@ -237,7 +241,9 @@ def _draw_faults(world: World, faults: Sequence[Fault]) -> FaultTimes:
 class _HealthControllers:
     """Builds and connects the health controllers of one run."""
 
-    def __init__(self, world: World, settings: Health, drawn: FaultTimes, timelines: NodeTimelines, *, slow: bool) -> None:
+    def __init__(
+        self, world: World, settings: Health, drawn: FaultTimes, timelines: NodeTimelines, *, slow: bool
+    ) -> None:
         self._world = world
         state, sink = world.state, world.sink
         budgets = budgets_of(world, [budget.budget() for budget in settings.budgets])
@@ -325,7 +331,9 @@ class _HealthControllers:
             down=self._world.kubelets.down, has_effect=lambda row: self._probes_of(row) is not None, emit=emit,
         )  # fmt: skip
 
-    def _exit_controller(self, fault: Fault, delays: CrashTimes | OomTimes, reason: str, exit_code: int) -> ContainerFaults:
+    def _exit_controller(
+        self, fault: Fault, delays: CrashTimes | OomTimes, reason: str, exit_code: int
+    ) -> ContainerFaults:
         return ContainerFaults(
             fault.name, self._world.state, delays, self.on_container_exit, fixed=isinstance(delays, CrashTimes),
             reason=reason, exit_code=exit_code, down=self._world.kubelets.down,

@@ -183,7 +183,9 @@ class Cloud:
             self._booting = [entry for entry in self._booting if entry[2].ended_ns == NEVER]
             heapq.heapify(self._booting)
             counts = np.bincount([lease.group for lease in timed_out], minlength=len(self.groups))
-            failures += [LaunchFailure(int(k), int(counts[k]), TIMED_OUT, timed_out=True) for k in np.flatnonzero(counts)]
+            failures += [
+                LaunchFailure(int(k), int(counts[k]), TIMED_OUT, timed_out=True) for k in np.flatnonzero(counts)
+            ]
         return failures
 
     def next_failure_ns(self, after_ns: int) -> int:
@@ -309,8 +311,8 @@ def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
         for key, span in (("unneeded_time", group.unneeded_time), ("unready_time", group.unready_time))
     )
     return ManagedGroup(
-        group.name, template, group.min_size, group.max_size, instance_type.price_per_hour, instance_type.name, instance_type.limit,
-        group.all_or_nothing, gpu, group.utilization_threshold, unneeded_ns, unready_ns,
+        group.name, template, group.min_size, group.max_size, instance_type.price_per_hour, instance_type.name,
+        instance_type.limit, group.all_or_nothing, gpu, group.utilization_threshold, unneeded_ns, unready_ns,
     )  # fmt: skip
 
 

@@ -252,8 +252,8 @@ class ClusterAutoscaler:
         world.parts["cloud"] = cloud
         controller: ClusterAutoscalerLoop = ClusterAutoscalerLoop(
             world.state, cloud, world.sink, world.policy, unschedulable=lambda: world.scheduler.waiting_rows,
-            expander=self._build_expander(cloud, world, lambda: controller.nodes), classifier=classifier, evictor=evictor, budgets=budgets,
-            config=self.config(), name=self.name,
+            expander=self._build_expander(cloud, world, lambda: controller.nodes), classifier=classifier,
+            evictor=evictor, budgets=budgets, config=self.config(), name=self.name,
         )  # fmt: skip
         return controller
 
@@ -309,7 +309,14 @@ def parse_groups(
                     raise InputError(f"{where}: {name}: {key} is missing; expected name and instance_type")
             try:
                 instance_type = entry["instance_type"]
-                groups.append(NodeGroup(**{**entry, "instance_type": types[instance_type] if isinstance(instance_type, str) else instance_type}))
+                groups.append(
+                    NodeGroup(
+                        **{
+                            **entry,
+                            "instance_type": types[instance_type] if isinstance(instance_type, str) else instance_type,
+                        }
+                    )
+                )
             except InputError as error:
                 raise InputError(f"{where}: {name}: {error}") from error
         else:

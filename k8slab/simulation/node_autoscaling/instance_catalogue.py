@@ -284,7 +284,9 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
         arguments["labels"] = {key.strip(): value.strip() for key, _, value in pairs}
     if cells.get("boot"):
         sigma = _parse(float, cells.get("boot_sigma") or "0", f"{where}: instance type {name!r}, boot_sigma")
-        arguments["boot"] = _parse(lambda text: LogNormal(text, sigma), cells["boot"], where) if sigma else cells["boot"]
+        arguments["boot"] = (
+            _parse(lambda text: LogNormal(text, sigma), cells["boot"], where) if sigma else cells["boot"]
+        )
     return arguments
 
 

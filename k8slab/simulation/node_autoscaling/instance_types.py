@@ -274,7 +274,10 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
         allocatable.repeat([group.first_size for group in groups], axis=1),
         schema,
         # Every node has a hostname label, including those that join later.
-        labels={**{key: Codes.of([node_labels.get(key) for node_labels in labels]) for key in keys}, HOSTNAME: Codes.of(names)},
+        labels={
+            **{key: Codes.of([node_labels.get(key) for node_labels in labels]) for key in keys},
+            HOSTNAME: Codes.of(names),
+        },
         taints=Codes.of([group.node_taints() for group in node_groups]),
         source=f"node groups {', '.join(group.name for group in groups)}",
     )
@@ -325,7 +328,9 @@ def _distribution(table: Mapping[str, Any], where: str) -> Distribution:
 
 def _parsed_taints(owner: InstanceType | NodeGroup) -> Taints:
     expected = 'strings such as "key=value:NoSchedule"'
-    texts = (owner.taints,) if isinstance(owner.taints, str) else expect_list(owner.taints, f"{owner}: taints", expected)
+    texts = (
+        (owner.taints,) if isinstance(owner.taints, str) else expect_list(owner.taints, f"{owner}: taints", expected)
+    )
     for text in texts:
         if not isinstance(text, str):
             raise InputError(f"{owner}: invalid taint {text!r}; expected {TAINTS_EXPECTED}")

@@ -235,15 +235,19 @@ class NodePool:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
         groups = []
         for instance_type in types:
-            labels = {CAPACITY_TYPE: instance_type.labels.get(CAPACITY_TYPE, "on-demand"), **self.labels, POOL_LABEL: self.name}
+            labels = {
+                CAPACITY_TYPE: instance_type.labels.get(CAPACITY_TYPE, "on-demand"),
+                **self.labels,
+                POOL_LABEL: self.name,
+            }
             for number, zone in enumerate(self.zones or ("",)):
                 name = f"{self.name}.{instance_type.name}{'.' + zone if zone else ''}"
                 # Initial nodes are spread evenly over the zones. The first zones get the remainder.
                 share, rest = divmod(self.initial.get(instance_type.name, 0), len(self.zones) or 1)
                 groups.append(
                     NodeGroup(
-                        name=name, instance_type=instance_type, max_size=MAX_GROUP_SIZE, initial=share + (number < rest),
-                        labels=labels, taints=self.taints, zone=zone,
+                        name=name, instance_type=instance_type, max_size=MAX_GROUP_SIZE,
+                        initial=share + (number < rest), labels=labels, taints=self.taints, zone=zone,
                     )
                 )  # fmt: skip
         return tuple(groups)
@@ -274,8 +278,9 @@ class NodePool:
         grace = self.termination_grace_period
         return PoolConfig(
             self.name, limits, tuple(entry.rule() for entry in self.budgets if isinstance(entry, NodeBudget)),
-            self.consolidation_policy, _duration_or_never(self, "consolidate_after", 0), _duration_or_never(self, "expire_after", 1),
-            NEVER if grace is None else duration_ns(grace), float(self.balanced_k),
+            self.consolidation_policy, _duration_or_never(self, "consolidate_after", 0),
+            _duration_or_never(self, "expire_after", 1), NEVER if grace is None else duration_ns(grace),
+            float(self.balanced_k),
         )  # fmt: skip
 
 
@@ -374,7 +379,9 @@ class Karpenter:
         groups: list[NodeGroup] = []
         for pool in self._ordered_pools():
             try:
-                pool_types = [types[entry] if isinstance(entry, str) else entry for entry in pool.instance_types or types.values()]
+                pool_types = [
+                    types[entry] if isinstance(entry, str) else entry for entry in pool.instance_types or types.values()
+                ]
                 groups += pool.groups(pool_types)
                 check_groups(groups)
             except InputError as error:

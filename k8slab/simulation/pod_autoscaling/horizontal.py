@@ -122,7 +122,8 @@ class Metric:
         (target_key,) = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         resource = self.resource if self.kind in ("Resource", "ContainerResource") else ""
         return MetricSpec(
-            self.kind, _TARGET_TYPES[target_key], self._target(target_key, resource), resource, self.container or None, self.name
+            self.kind, _TARGET_TYPES[target_key], self._target(target_key, resource), resource, self.container or None,
+            self.name
         )
 
     def _target(self, target_key: str, resource: str) -> int:
@@ -319,7 +320,9 @@ class HorizontalAutoscaler:
             self._split_behavior()
             for direction in ("scale_up", "scale_down"):
                 if getattr(self, direction) is not None:
-                    _set(self, direction, _coerce(ScalingBehavior, getattr(self, direction), direction, rules_arguments))
+                    _set(
+                        self, direction, _coerce(ScalingBehavior, getattr(self, direction), direction, rules_arguments)
+                    )
             _set(self, "flags", _coerce(AutoscalerFlags, self.flags, "flags"))
             self.hpa()
         for metric in self._metrics:
@@ -487,8 +490,12 @@ def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
             )
         if names.count(scaler.name) > 1:
             raise InputError(f"two autoscalers are named {scaler.name!r}; expected unique names")
-    horizontal = _group_by([scaler for scaler in autoscalers if isinstance(scaler, HorizontalAutoscaler)], lambda scaler: scaler.flags)
-    threshold = _group_by([scaler for scaler in autoscalers if isinstance(scaler, ThresholdAutoscaler)], lambda scaler: scaler.period)
+    horizontal = _group_by(
+        [scaler for scaler in autoscalers if isinstance(scaler, HorizontalAutoscaler)], lambda scaler: scaler.flags
+    )
+    threshold = _group_by(
+        [scaler for scaler in autoscalers if isinstance(scaler, ThresholdAutoscaler)], lambda scaler: scaler.period
+    )
     for number, group in enumerate(horizontal, start=1):
         world.calendar.add(_build_horizontal(group, world, _numbered("horizontal-autoscaler", number)))
     for number, threshold_group in enumerate(threshold, start=1):
@@ -525,7 +532,10 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
         specs = tuple(replace(m, name=f"{scaler.name}/{m.name}") if m.name else m for m in hpa.metrics)
         workloads.append(ScaledWorkload(scaler.name, scaler.deployment, replace(hpa, metrics=specs)))
     sources = {
-        f"{scaler.name}/{metric.name}": metric.reader() for scaler in autoscalers for metric in scaler._metrics if metric.name
+        f"{scaler.name}/{metric.name}": metric.reader()
+        for scaler in autoscalers
+        for metric in scaler._metrics
+        if metric.name
     }
     flags: Any = autoscalers[0].flags
     period_ns = duration_ns(flags.period)
@@ -553,12 +563,13 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
         for scaler in autoscalers
     ]  # fmt: skip
     record = ScalingRecord(
-        [scaler.name for scaler in autoscalers], [scaler.deployment for scaler in autoscalers], targets, world.until_ns, period_ns
+        [scaler.name for scaler in autoscalers], [scaler.deployment for scaler in autoscalers], targets, world.until_ns,
+        period_ns
     )
     world.parts.setdefault("scaling", []).append(record)
     return ThresholdScaler(
-        world.state, world.workloads, _build_metrics(world, {}), world.sink, [scaler.config() for scaler in autoscalers],
-        period_ns=period_ns, on_sync=record.record_threshold, name=name,
+        world.state, world.workloads, _build_metrics(world, {}), world.sink,
+        [scaler.config() for scaler in autoscalers], period_ns=period_ns, on_sync=record.record_threshold, name=name,
     )  # fmt: skip
 
 

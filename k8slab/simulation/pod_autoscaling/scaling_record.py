@@ -84,7 +84,9 @@ class ScalingRecord:
             "ready": replicas[:, 2].ravel(),
             "metric": each([metric_label(metric) for metric in self._flat]),
             "value": (np.array(self._values).reshape(times, count) / scale).ravel(),
-            "target": each([metric.target / divisor for metric, divisor in zip(self._flat, scale.tolist(), strict=True)]),
+            "target": each(
+                [metric.target / divisor for metric, divisor in zip(self._flat, scale.tolist(), strict=True)]
+            ),
             "unit": each([metric_unit(metric) for metric in self._flat]),
         }
 

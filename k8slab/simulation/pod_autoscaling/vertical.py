@@ -96,7 +96,8 @@ class VerticalAutoscaler:
             if name not in (CPU, MEMORY):
                 raise UnknownName("resource", name, (CPU, MEMORY), f"In {self}, {key}.")
         cpu, memory = (
-            amount(name, quantities[name], f"{self}: {key}, {name}") if name in quantities else default for name in (CPU, MEMORY)
+            amount(name, quantities[name], f"{self}: {key}, {name}") if name in quantities else default
+            for name in (CPU, MEMORY)
         )
         return cpu, memory
 

@@ -72,7 +72,9 @@ def build_store(world: World, store: Store) -> None:
     streams = world.streams
     run = StoreRun(store, world.until_ns, streams.generator("store/faults"), streams.generator("store/latencies"))
     commits = CommitRecord(run)
-    world.calendar.wrap(lambda loop: CommitDelayedController(loop, world.state, commits) if loop.rank >= FIRST_WRITER_RANK else loop)
+    world.calendar.wrap(
+        lambda loop: CommitDelayedController(loop, world.state, commits) if loop.rank >= FIRST_WRITER_RANK else loop
+    )
     # Disable fast-forwarding, which binds pods on arrival and would skip the commit delay.
     world.calendar.fast_forwarder = None
     world.parts["store"] = commits

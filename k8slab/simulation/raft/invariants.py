@@ -75,12 +75,20 @@ class InvariantChecker:
         if raft.term != previous.term or raft.role != previous.role:
             self._check_term(raft, previous)
         elif raft.role == "leader" and (log.last_index, log.last_term) != (previous.last_index, previous.last_term):
-            append_only = log.last_index >= previous.last_index and log.term(previous.last_index) in (previous.last_term, None)
+            append_only = log.last_index >= previous.last_index and log.term(previous.last_index) in (
+                previous.last_term,
+                None,
+            )
             self._check("leader append-only", append_only, f"{raft.member_id} lost entries up to {previous.last_index}")
         if log.committed != previous.committed:
             self._check_commit(raft, previous)
         self._check("monotonic", log.applied >= previous.applied, f"{raft.member_id} applied {log.applied} again")
-        previous.role, previous.term, previous.committed, previous.applied = raft.role, raft.term, log.committed, log.applied
+        previous.role, previous.term, previous.committed, previous.applied = (
+            raft.role,
+            raft.term,
+            log.committed,
+            log.applied,
+        )
         previous.last_index, previous.last_term = log.last_index, log.last_term
 
     def on_store(self, raft: Raft, entries: tuple[Entry, ...]) -> None:
@@ -121,7 +129,9 @@ class InvariantChecker:
         self._check("kept before promised", durable, f"{voter} voted in term {term}, but {state} is stored")
 
     def _check_term(self, raft: Raft, previous: _MemberState) -> None:
-        self._check("monotonic", raft.term >= previous.term, f"{raft.member_id} went from term {previous.term} to {raft.term}")
+        self._check(
+            "monotonic", raft.term >= previous.term, f"{raft.member_id} went from term {previous.term} to {raft.term}"
+        )
         if raft.role != "leader":
             return
         known = self._leaders.setdefault(raft.term, raft.member_id)

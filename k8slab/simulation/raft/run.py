@@ -266,13 +266,17 @@ class LabRun:
         elected = sum(change.role == "leader" for change in self.record.roles)
         violation = self.violation
         facts = {
-            "violation": f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}" if violation else "none",
+            "violation": f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}"
+            if violation
+            else "none",
             "members": ", ".join(self.members),
             "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
             "leaders elected": f"{elected:,}; a leader existed {100 * self.availability():.1f} % of the time",
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
-            "median write latency": f"{np.median(latencies_ns) / MS:,.1f} ms" if len(latencies_ns) else "no completed writes",
+            "median write latency": f"{np.median(latencies_ns) / MS:,.1f} ms"
+            if len(latencies_ns)
+            else "no completed writes",
         }
         rows = "".join(
             f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"

@@ -108,7 +108,8 @@ class LabMember:
         hard_state, log = self.store.load()
         snapshot = self.store.snapshot
         self.raft = Raft(
-            self.name, snapshot.membership if snapshot is not None else (), config=self.config, log=log, hard_state=hard_state
+            self.name, snapshot.membership if snapshot is not None else (), config=self.config, log=log,
+            hard_state=hard_state
         )
         self.machine = KeyValueMachine(sessions=self.sessions)
         self.membership = self.raft.tracker.membership
@@ -147,14 +148,18 @@ class LabClient:
 class SimulatedCluster:
     """The simulated cluster, its network, its clients and the event calendar."""
 
-    def __init__(self, schedule: Schedule, config: RaftConfig, *, sessions: bool = True, check_invariants: bool = True) -> None:
+    def __init__(
+        self, schedule: Schedule, config: RaftConfig, *, sessions: bool = True, check_invariants: bool = True
+    ) -> None:
         self.schedule = schedule
         self.now = 0
         self.record = Record([], [], [])
         self.history: list[Operation] = []
         self.invariants = InvariantChecker() if check_invariants else None
         self.network = schedule.network
-        self._streams = {purpose: RandomStream(schedule.seed, purpose) for purpose in ("network", "disk", "clients", "clocks")}
+        self._streams = {
+            purpose: RandomStream(schedule.seed, purpose) for purpose in ("network", "disk", "clients", "clocks")
+        }
         self._calendar: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._arrivals = 0
         self._blocked: set[tuple[str, str]] = set()
@@ -386,7 +391,10 @@ class SimulatedCluster:
             for name in group:
                 group_of.setdefault(self._resolve_member(name), number)
         self._blocked = {
-            (source, other) for source in self.members for other in self.members if group_of.get(source) != group_of.get(other)
+            (source, other)
+            for source in self.members
+            for other in self.members
+            if group_of.get(source) != group_of.get(other)
         }
 
     def _perform_admin_action(self, action: ChangeMembers | Transfer | Compact) -> None:

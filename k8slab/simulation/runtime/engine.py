@@ -54,7 +54,8 @@ PlacerFactory = Callable[[Policy, ClusterState, int], PlacerPort]
 
 
 def new_world(
-    cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int, placer: PlacerFactory | None = None
+    cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int,
+    placer: PlacerFactory | None = None
 ) -> World:
     """Return a run at time 0, before any arrivals and without faults or autoscalers.
 
@@ -84,7 +85,9 @@ def new_world(
     scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
     if isinstance(pod_placer, FastForwardPlacerPort):
-        calendar.fast_forwarder = FastForwarder(state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force)
+        calendar.fast_forwarder = FastForwarder(
+            state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force
+        )
     return World(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage
     )
@@ -122,7 +125,12 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
     Other pods' anti-affinity also counts as such a reason. Overcommitting policies and default hard spread constraints
     do not qualify.
     """
-    defaults = [constraint for item in policy.filters if isinstance(item, PodTopologySpread) for constraint in item.defaults or ()]
+    defaults = [
+        constraint
+        for item in policy.filters
+        if isinstance(item, PodTopologySpread)
+        for constraint in item.defaults or ()
+    ]
     spreads = any(constraint.hard for constraint in defaults) and bool(objects.services or objects.controllers)
     return not (policy.may_overfill or spreads)
 
@@ -195,7 +203,10 @@ class _BarePods:
         if stream.name in self._names:
             raise InputError(f"two streams are named {stream.name!r}; expected unique names")
         self._names.add(stream.name)
-        rngs = {purpose: self._streams.generator(f"{purpose}/{stream.name}") for purpose in ("arrivals", "shapes", "lifetimes")}
+        rngs = {
+            purpose: self._streams.generator(f"{purpose}/{stream.name}")
+            for purpose in ("arrivals", "shapes", "lifetimes")
+        }
         at = stream.arrivals.times(self._until_ns, rngs["arrivals"])
         shapes = rngs["shapes"].integers(len(stream.pods), size=len(at))
         lifetime_ns = as_distribution(stream.lifetimes).draw(len(at), rngs["lifetimes"])

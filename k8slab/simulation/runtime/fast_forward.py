@@ -1,8 +1,8 @@
 """Fast-forward through intervals in which pods only arrive, are scheduled and finish.
 
-Data structure. An interval is described by a `FastForwardInput`: arrays of the next arrivals, completions and node joins, sorted
-by time, plus the pending pods and the autoscaler's scan schedule. The placer simulates it in one compiled call and
-returns a `FastForwardResult`, whose event buffer is replayed into the state as one batch.
+Data structure. An interval is described by a `FastForwardInput`: arrays of the next arrivals, completions and node
+joins, sorted by time, plus the pending pods and the autoscaler's scan schedule. The placer simulates it in one compiled
+call and returns a `FastForwardResult`, whose event buffer is replayed into the state as one batch.
 
 Invariant. Afterwards, the journal and all state columns equal those of a step-by-step run, row for row. An interval
 therefore ends before any event with other effects:
@@ -65,7 +65,9 @@ MAX_ARRIVALS: Final = 4096
 class FastForwardPlacerPort(Protocol):
     """A placer that can fast-forward. Implemented by `IndexedPlacer`."""
 
-    def fast_forward(self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()) -> FastForwardResult | None:
+    def fast_forward(
+        self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
+    ) -> FastForwardResult | None:
         """Simulate an interval, or return None if it cannot be fast-forwarded.
 
         `templates` describes the nodes that join. Within a time step, nodes join first, then pods finish in row order,
@@ -142,12 +144,15 @@ class FastForwarder:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
         joining = [item for item in joining if item.at_ns < before_ns]
-        may_scale_up = scans is not None and scans.period_ns > 0 and (self._scheduler.waiting or scans.deferred.other_pods)
+        may_scale_up = (
+            scans is not None and scans.period_ns > 0 and (self._scheduler.waiting or scans.deferred.other_pods)
+        )
         if len(rows) or len(ends.row) or joining or may_scale_up:
             pods, scheduler = self._pod_columns(rows, allow_pending), self._scheduler
             interval = FastForwardInput(
                 before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
-                scheduler.retry_rules(self._blocked_nodes(watched_nodes)), self._join_columns(joining), scans or NO_SCANS,
+                scheduler.retry_rules(self._blocked_nodes(watched_nodes)), self._join_columns(joining),
+                scans or NO_SCANS,
             )  # fmt: skip
             stop_ns = self._simulate(interval, [item.template for item in joining])
         for item in lookahead:
@@ -221,7 +226,11 @@ class FastForwarder:
         kind, rejections, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
         may_bind = self._is_eligible(rows, lifetime_ns)
         if len(rows) > arrival_count:
-            rejections[arrival_count:], since_ns[arrival_count:], sequence[arrival_count:] = queue.failures, queue.since_ns, queue.sequence
+            rejections[arrival_count:], since_ns[arrival_count:], sequence[arrival_count:] = (
+                queue.failures,
+                queue.since_ns,
+                queue.sequence,
+            )
             may_bind &= state.pod_owner[rows] < 0
         if allow_pending:
             may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
@@ -258,8 +267,11 @@ class FastForwarder:
         if len(pending) or len(waiting):
             has_affinity = np.zeros(len(pending), dtype=np.bool_)
             waiting = UnschedulablePods(
-                pods.row[pending], pods.sequence[pending], pods.failures[pending], pods.since_ns[pending], ~has_affinity, has_affinity
+                pods.row[pending], pods.sequence[pending], pods.failures[pending], pods.since_ns[pending],
+                ~has_affinity, has_affinity
             )
-        self._scheduler.apply_fast_forward(waiting, result.sequence, result.attempts, result.failed_ns, pods.row[result.failed])
+        self._scheduler.apply_fast_forward(
+            waiting, result.sequence, result.attempts, result.failed_ns, pods.row[result.failed]
+        )
         self._kubelets.skip_journal()
         self._workloads.skip_journal()

@@ -36,7 +36,9 @@ class Timers:
         """Set or replace the timers of the rows. Both arrays are int64[n], and NEVER clears a timer."""
         capacity, needed = self._heap.shape[1], self._size + len(rows)
         if needed > capacity:
-            self._heap = np.concatenate([self._heap, np.empty((2, max(capacity, needed - capacity)), dtype=np.int64)], axis=1)
+            self._heap = np.concatenate(
+                [self._heap, np.empty((2, max(capacity, needed - capacity)), dtype=np.int64)], axis=1
+            )
             self._taken = np.empty_like(self._heap)
         self._size = kernels.timers.put(self._heap, self._size, self._due.view, at_ns, rows)
 

@@ -201,12 +201,14 @@ class PodUsage:
         for index, r in enumerate(resources):
             pod_load = self._load_per_pod(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
             pod_usage(
-                pod_rows, r, state.pod_request, self._declared.view, self._share.view, owner, pod_load, state.pod_runs_ns,
-                state.pod_ready_ns, now_ns, used[index],
+                pod_rows, r, state.pod_request, self._declared.view, self._share.view, owner, pod_load,
+                state.pod_runs_ns, state.pod_ready_ns, now_ns, used[index],
             )  # fmt: skip
         return used
 
-    def sources(self, owners: Ints, resources: Sequence[int], down: npt.NDArray[np.bool_], interval_ns: int) -> UsageSources:
+    def sources(
+        self, owners: Ints, resources: Sequence[int], down: npt.NDArray[np.bool_], interval_ns: int
+    ) -> UsageSources:
         """Return the inputs from which kernels compute usage. `owners` holds the workload of each autoscaler."""
         state = self._state
         cpu = list(resources).index(self._cpu) if self._cpu in resources else -1

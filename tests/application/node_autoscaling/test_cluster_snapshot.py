@@ -167,7 +167,9 @@ def test_where_a_class_has_no_room_is_kept_in_step(case, data):
             free[node] = data.draw(st.lists(st.integers(-2, 9), min_size=3, max_size=3))
             is_open[node] = data.draw(st.booleans())
             snapshot.free[node] = free[node]
-        refresh_nodes(np.array(changed, dtype=np.int64), np.where(is_open, SCHEDULABLE, CORDONED).astype(np.int8), snapshot)
+        refresh_nodes(
+            np.array(changed, dtype=np.int64), np.where(is_open, SCHEDULABLE, CORDONED).astype(np.int8), snapshot
+        )
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
@@ -205,7 +207,9 @@ def test_nodes_counted_as_they_change_equal_those_counted_anew(rounds):
     for changes in rounds:
         for node, there, code in changes:
             alive[node], state[node] = there, code
-        update_conditions(np.array([one[0] for one in changes], dtype=np.int64), alive, state, by_state, group, condition, counts)
+        update_conditions(
+            np.array([one[0] for one in changes], dtype=np.int64), alive, state, by_state, group, condition, counts
+        )
         assert condition.tolist() == np.where(alive, by_state[state], ABSENT).tolist()
         assert counts.tolist() == [[sum(on & (group == g)) for g in (0, 1, -1)] for on in (alive, alive & (state == 1))]
 

@@ -116,7 +116,8 @@ def parts_of(problem, coming=(), *, wishes=True):
     limits = np.array([[left, 0, MANY * MANY] for (left,) in problem.remaining])
     np.add.at(limits[:, 0], offerings.pool, shop.upcoming() * offerings.capacity[:, 0])
     return state, fits, SchedulingSimulator(
-        state, shop, SortedNodeIndex(state, shop, fits), fits, [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)], offerings,
+        state, shop, SortedNodeIndex(state, shop, fits), fits,
+        [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)], offerings,
         lambda: np.zeros(state.node_count, dtype=np.bool_), tries,
     )  # fmt: skip
 

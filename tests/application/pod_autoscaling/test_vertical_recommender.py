@@ -59,7 +59,9 @@ class Naive:
             self.add_memory(pod, w, float(oom_memory_bytes(request, int(self.peak[pod]))), at, oom=True)
 
     def recommend(self) -> list[Any]:
-        histories = [SampleHistory(times[0], max(times), len(times)) if times else SampleHistory(0, 0, 0) for times in self.times]
+        histories = [
+            SampleHistory(times[0], max(times), len(times)) if times else SampleHistory(0, 0, 0) for times in self.times
+        ]
         return [recommend(*each) for each in zip(self.cpu, self.memory, histories, strict=True)]
 
 

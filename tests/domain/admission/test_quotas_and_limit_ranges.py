@@ -170,7 +170,10 @@ def test_services_and_claims():
 
 def test_what_a_quota_makes_containers_state():
     two = pod(container(1, name="b"), container(name="a"), init=(container(memory=1, name="i"),))
-    assert missing_resources(two, ["cpu", "memory", "pods", "ephemeral-storage"]) == {"cpu": ["a", "i"], "memory": ["a", "b"]}
+    assert missing_resources(two, ["cpu", "memory", "pods", "ephemeral-storage"]) == {
+        "cpu": ["a", "i"],
+        "memory": ["a", "b"],
+    }
     assert missing_resources(two, ["limits.cpu"]) == {"limits.cpu": ["a", "b", "i"]}
     assert missing_resources(replace(two, limits={"cpu": 1}), ["cpu", "memory"]) == {}
 

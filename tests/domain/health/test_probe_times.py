@@ -96,7 +96,9 @@ def test_liveness_kills_what_starts_slowly_without_a_startup_probe():
     probes = Probes(liveness=Probe(ProbeKind.LIVENESS))
     assert predict_probe_outcome(probes, ContainerHistory(0, 0, 60 * SECOND_NS)).kills_ns == 20 * SECOND_NS
     patient = Probes(Probe(ProbeKind.STARTUP, failure_threshold=30), Probe(ProbeKind.LIVENESS))
-    assert predict_probe_outcome(patient, ContainerHistory(0, 0, 60 * SECOND_NS)) == ProbeOutcome(((60 * SECOND_NS, True),), NEVER, None)
+    assert predict_probe_outcome(patient, ContainerHistory(0, 0, 60 * SECOND_NS)) == ProbeOutcome(
+        ((60 * SECOND_NS, True),), NEVER, None
+    )
 
 
 @pytest.mark.parametrize(

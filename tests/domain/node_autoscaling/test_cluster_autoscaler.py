@@ -364,7 +364,9 @@ def test_eligibility_in_the_order_of_its_reasons():
     assert eligible(pods=[load(1000)]) is UnremovableReason.NO_REASON  # at the threshold
     assert eligible(**full) is UnremovableReason.NOT_UNDERUTILIZED
     assert eligible(**full, ready=False) is UnremovableReason.NO_REASON
-    assert eligible(EligibilityConfig(scale_down_unready_enabled=False), ready=False) is UnremovableReason.UNREADY_DISABLED
+    assert (
+        eligible(EligibilityConfig(scale_down_unready_enabled=False), ready=False) is UnremovableReason.UNREADY_DISABLED
+    )
     assert eligible(scale_down_disabled=True) is UnremovableReason.DISABLED
     assert eligible(scale_down_disabled=True, to_be_deleted_ns=-299 * S) is UnremovableReason.BEING_DELETED
     assert eligible(to_be_deleted_ns=-300 * S) is UnremovableReason.NO_REASON

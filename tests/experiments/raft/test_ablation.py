@@ -32,7 +32,9 @@ class _Uneven(SimulatedCluster):
 
     def _start_clock(self, member):
         period = round(self.schedule.clocks.tick_ns * self.rates[member.name])
-        self._schedule_event(self.now + self._streams["clocks"].between(0, period), self._tick, member, member.life, period)
+        self._schedule_event(
+            self.now + self._streams["clocks"].between(0, period), self._tick, member, member.life, period
+        )
 
 
 def object_leaders(runs, setup):
@@ -72,7 +74,12 @@ def long(*case):
 def test_leaders_come_and_go_as_often_as_in_the_object_core(condition, level, switches, runs):
     """Two-sample Kolmogorov-Smirnov on the number of leaders."""
     pre_vote, check_quorum = SWITCHES[switches]
-    parts = {**vars(DEFAULT_SETUP), **CONDITIONS[condition](5, level), "pre_vote": pre_vote, "check_quorum": check_quorum}
+    parts = {
+        **vars(DEFAULT_SETUP),
+        **CONDITIONS[condition](5, level),
+        "pre_vote": pre_vote,
+        "check_quorum": check_quorum,
+    }
     slow = list(object_leaders(runs, ElectionSetup(**parts)))
     fast = run_elections(ElectionSetup(**parts), trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
     assert chance_of(slow, fast) > 0.01, (np.mean(slow), fast.mean())

@@ -117,10 +117,18 @@ def test_the_first_node_that_could_go_equals_naive(problem, data):
         queue = [pod for pod in range(pods) if home[pod] in (-1, n)]
         answer = scheduled(relieved(problem, option[n]), queue, closed=(node,), strict=True, most=1)
         if isinstance(answer, str):
-            outcomes.append({"STUCK": node_claims.NO_CAPACITY, "MANY": node_claims.MULTIPLE_CLAIMS, "UPCOMING": node_claims.NEEDS_UPCOMING}[answer])
+            outcomes.append(
+                {
+                    "STUCK": node_claims.NO_CAPACITY,
+                    "MANY": node_claims.MULTIPLE_CLAIMS,
+                    "UPCOMING": node_claims.NEEDS_UPCOMING,
+                }[answer]
+            )
             continue
         cheaper = not answer[1] or any(option_price[g] < price[n] for g in answer[1][0].options)
-        outcomes.append((node_claims.REPLACE if answer[1] else node_claims.DELETE) if cheaper else node_claims.TOO_EXPENSIVE)
+        outcomes.append(
+            (node_claims.REPLACE if answer[1] else node_claims.DELETE) if cheaper else node_claims.TOO_EXPENSIVE
+        )
         if cheaper:
             expected = answer
             break

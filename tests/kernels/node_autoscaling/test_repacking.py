@@ -158,7 +158,9 @@ def test_nodes_worth_trying_equal_naive(nodes, unready_enabled, gpu_group):
     holds = np.array(holds, dtype=np.int64).reshape(-1, 3, 2)
     left_out = holds[:, :, 1].copy()
     left_out = left_out if left_out.any() else left_out[:0]
-    condition = np.where(alive, [(SCHEDULABLE, UNREADY, UNREADY, CORDONED)[code] for code in state], ABSENT).astype(np.int8)
+    condition = np.where(alive, [(SCHEDULABLE, UNREADY, UNREADY, CORDONED)[code] for code in state], ABSENT).astype(
+        np.int8
+    )
     has, rows = np.array(has, dtype=np.int64).reshape(-1, 3), np.arange(len(nodes))
     columns = ScaleDownNodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
     update_eligibility(rows, columns, left_out, rules, found)

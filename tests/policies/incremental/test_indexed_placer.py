@@ -289,7 +289,11 @@ def test_pods_that_compare_nodes_are_left_to_the_placer_and_end_what_is_lived_th
     assert player.place(odd).tolist() == Placer(policy("kube-default"), state).place(odd).tolist()
     told = player.fast_forward(course([(1, plain[0], 10), (2, odd[0], 10)]))
     assert told is not None
-    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (2, [plain[0]] * 2, [ADDED, BOUND])
+    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (
+        2,
+        [plain[0]] * 2,
+        [ADDED, BOUND],
+    )
 
 
 def test_a_policy_that_always_compares_nodes_is_left_to_the_placer():

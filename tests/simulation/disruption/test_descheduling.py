@@ -47,7 +47,12 @@ def test_overused_nodes_give_until_they_are_at_their_target():
 
 
 def test_the_fullest_gives_first_and_the_least_important_goes_first():
-    pods = [EvictablePod(1, (2,), priority=5), EvictablePod(2, (2,), qos=2), EvictablePod(3, (2,), qos=0), EvictablePod(4, (2,), -1)]
+    pods = [
+        EvictablePod(1, (2,), priority=5),
+        EvictablePod(2, (2,), qos=2),
+        EvictablePod(3, (2,), qos=0),
+        EvictablePod(4, (2,), -1),
+    ]
     assert [one.pod for one in eviction_order(pods)] == [4, 3, 2, 1]
     nodes = [node(0, (1, 6)), node(1, (2, 4), (3, 5)), node(2)]
     assert low_node_utilization(nodes, [20], [50])[0] == (2, 1)

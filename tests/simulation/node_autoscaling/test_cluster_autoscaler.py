@@ -627,7 +627,9 @@ def test_no_node_boots_sooner_than_the_cloud_foretold():
     kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
     groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
     scalers = [ClusterAutoscaler(groups=groups)]
-    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._build_world(200 * S)
+    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._build_world(
+        200 * S
+    )
     cloud = world.parts["cloud"]
     foretold = cloud.min_boot_times()[:100].tolist()
     leases = [cloud.launch(group, 100, 0) for group in (0, 1)]

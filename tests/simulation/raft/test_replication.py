@@ -79,7 +79,9 @@ def object_latencies(seeds, setup, each=60):
     for seed in seeds:
         clocks = ClockModel(tick_ns=round(setup.heartbeat * MS))
         schedule = Schedule(names, seed, network, disk, clocks, requests)
-        world = _Steady(schedule, RaftConfig(election_ticks=25, check_quorum=True, pre_vote=True), check_invariants=False)
+        world = _Steady(
+            schedule, RaftConfig(election_ticks=25, check_quorum=True, pre_vote=True), check_invariants=False
+        )
         world.run_until(4 * SECOND)
         answers = [operation for operation in world.history if operation.returned is not None]
         yield from ((one.returned - one.invoked) / MS for one in answers[len(answers) // 2 :: 7])

@@ -96,7 +96,9 @@ def mixture(seed: int) -> Simulation:
 def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     """Instant by instant; budgets, nodes' pods, zones and heartbeats are looked at anew whenever they might be."""
     burden = DisruptionClassifier.node_costs
-    patch.setattr(DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods))
+    patch.setattr(
+        DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods)
+    )
     patch.setattr("k8slab.simulation.runtime.engine.Player", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._compute_status(*asked).status)
     patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)

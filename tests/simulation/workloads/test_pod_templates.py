@@ -131,5 +131,7 @@ def test_what_cannot_be(spec, message):
 
 
 def test_a_daemon_set_is_everywhere():
-    with pytest.raises(InputError, match=r"DaemonSet 'agent': spec is given.* has a pod on every node here, wanted none"):
+    with pytest.raises(
+        InputError, match=r"DaemonSet 'agent': spec is given.* has a pod on every node here, wanted none"
+    ):
         DaemonSet("agent", ONE, spec={"nodeSelector": {"disc": "ssd"}})

@@ -136,7 +136,9 @@ class CandidateFinder:
         eligible = self._managed() & ~self._marked()
         do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
         if do_not_disrupt is not None:
-            self._block(eligible, np.flatnonzero(eligible & do_not_disrupt.equals("true")), f"node has {DO_NOT_DISRUPT}")
+            self._block(
+                eligible, np.flatnonzero(eligible & do_not_disrupt.equals("true")), f"node has {DO_NOT_DISRUPT}"
+            )
         nodes = eligible.nonzero()[0] if among is None else among[eligible[among]]
         not_before_ns = self._not_before_ns(nodes)
         self.next_change_ns = int(not_before_ns.compress(not_before_ns > now_ns).min(initial=NEVER))

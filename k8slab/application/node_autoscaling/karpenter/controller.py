@@ -130,12 +130,16 @@ class Karpenter:
         trial_policy = filters_only(policy, scoring=False)
         offerings = Offerings.from_provider(provider, pool_of)
         templates = [group.template for group in provider.groups]
-        relaxation = RelaxationPolicy.from_taints([template.taints for template in templates], preferences=config.respect_preferences)
+        relaxation = RelaxationPolicy.from_taints(
+            [template.taints for template in templates], preferences=config.respect_preferences
+        )
         self._feasibility = FeasibilityCache(trial_policy, state, templates, provider.group_of, relaxation=relaxation)
         self._termination = NodeTerminator(state, provider, evictor, pods)
         marked = self._termination.marked
         self._node_index = node_index = SortedNodeIndex(state, provider, self._feasibility)
-        self._simulator = simulator = SchedulingSimulator(state, provider, node_index, self._feasibility, pools, offerings, marked, trial_policy)
+        self._simulator = simulator = SchedulingSimulator(
+            state, provider, node_index, self._feasibility, pools, offerings, marked, trial_policy
+        )
         self._finder = CandidateFinder(state, provider, pods, budgets, pools, offerings, marked, config.starts)
         reasons = KeepReasons()
         self._disruption = DisruptionPlanner(
@@ -170,7 +174,11 @@ class Karpenter:
 
         The batch retries pods that are pending or on draining nodes, and extends the nomination of their nodes.
         """
-        return self._window.last_ns + self._config.retry_ns if len(self._known_pending) or self._has_draining_pods else NEVER
+        return (
+            self._window.last_ns + self._config.retry_ns
+            if len(self._known_pending) or self._has_draining_pods
+            else NEVER
+        )
 
     @property
     def heeds_nodes(self) -> bool:
@@ -191,7 +199,8 @@ class Karpenter:
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
         ends = (
             self._loop.next_ns, self._termination.next_ns() or NEVER,
-            self._provider.next_failure_ns(config.registration_ns), self._next_retry_ns() if self._has_draining_pods else NEVER,
+            self._provider.next_failure_ns(config.registration_ns),
+            self._next_retry_ns() if self._has_draining_pods else NEVER,
         )  # fmt: skip
         next_ns = NEVER if due_ns is None else due_ns
         return ScanSchedule(next_ns, 0, min(ends), NO_SCANS.threshold, NO_SCANS.resources, self._batches)
@@ -247,7 +256,9 @@ class Karpenter:
         for group in self._launcher.abandon_timed_out(now_ns).tolist():
             self._recorder.timed_out(group, now_ns)
         settled = [replacement for replacement in self._loop.replacing if self._is_settled(replacement)]
-        self._loop.replacing = [replacement for replacement in self._loop.replacing if not self._is_settled(replacement)]
+        self._loop.replacing = [
+            replacement for replacement in self._loop.replacing if not self._is_settled(replacement)
+        ]
         for replacement in settled:
             if replacement.launched.node_row >= 0:
                 self._start_draining(replacement.command, now_ns)

@@ -103,7 +103,9 @@ class DisruptionPlanner:
         self._reasons = reasons
         self._scan_ns = 0
         self._cached_unplaced: tuple[Ints, Ints] | None = None
-        self._reason_ids = np.array([reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)])
+        self._reason_ids = np.array(
+            [reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)]
+        )
 
     def find_candidates(self, now_ns: int) -> Candidates:
         """Start a scan, and return the candidates by decreasing price / disruption cost."""
@@ -188,14 +190,22 @@ class DisruptionPlanner:
         inputs, node_index = self._build_input(candidates, usable)
 
         def attempt(length: int) -> DisruptionCommand | None:
-            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], np.arange(node_index.searchsorted(length)))
+            result = self._simulator.simulate_removal(
+                inputs, candidates.rows[:length], np.arange(node_index.searchsorted(length))
+            )
             return None if result is None else self._command(MULTI, candidates.take(slice(length)), result)
 
         return largest_prefix(len(candidates.rows), attempt)
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
         inputs, node_index = self._build_input(candidates, usable)
-        search = SingleNodeSearch.create(inputs, candidates.rows, candidates.price, self._provider.group_of()[candidates.rows].astype(np.int64), node_index)
+        search = SingleNodeSearch.create(
+            inputs,
+            candidates.rows,
+            candidates.price,
+            self._provider.group_of()[candidates.rows].astype(np.int64),
+            node_index,
+        )
         begin, count = 0, len(candidates.rows)
         command = None
         while command is None and begin < count:
@@ -207,9 +217,13 @@ class DisruptionPlanner:
         self._reasons.record(candidates.rows[kept], self._reason_ids[search.outcome[kept]])
         return command
 
-    def _try_candidate(self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int) -> DisruptionCommand | None:
+    def _try_candidate(
+        self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int
+    ) -> DisruptionCommand | None:
         nodes = candidates.take(np.array([index]))
-        result = self._simulator.simulate_removal(inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0)))
+        result = self._simulator.simulate_removal(
+            inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0))
+        )
         assert result is not None
         return self._command(SINGLE, nodes, result)
 
@@ -245,7 +259,9 @@ class DisruptionPlanner:
             in_pool = nodes.pool == number
             pool_price = float(nodes.price[in_pool].sum())
             share = pool_price / max(float(nodes.price.sum()), 1e-300)
-            move = ConsolidationMove(pool_price - price * share, float(nodes.cost[in_pool].sum()), *self._finder.pool_totals(number))
+            move = ConsolidationMove(
+                pool_price - price * share, float(nodes.cost[in_pool].sum()), *self._finder.pool_totals(number)
+            )
             if not approves(move, pool.k):
                 self._record_reason(nodes, f"Balanced: score {balanced_score(move):.2f} is below {1 / pool.k:g}")
                 return False

@@ -79,7 +79,8 @@ def build_inter_pod_tables(
 
 
 def _encode_steps(
-    snapshot: SchedulingSnapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: PodPreferences, first: int
+    snapshot: SchedulingSnapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: PodPreferences,
+    first: int
 ) -> RelaxationSteps:
     """Encode the relaxation steps. `key` is int64[2, .], and `first` is the first empty host."""
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps
@@ -98,7 +99,8 @@ def _encode_steps(
         kind, np.array(step), np.array(variant), np.ascontiguousarray(key[:, variants].T), base_variant,
         np.array([pods.is_retryable(item) for item in range(pods.count)], dtype=np.bool_), np.array(label),
         # Empty hosts always match: their labels and taints are checked per option.
-        np.array([matching_nodes(item, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]),
+        np.array([matching_nodes(item,
+            snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]),
         np.array([matching_nodes(item, options) for item in requirements]),
     )  # fmt: skip
 

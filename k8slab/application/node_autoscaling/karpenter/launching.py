@@ -22,7 +22,8 @@ class Launcher:
     """Launches nodes one at a time, and tracks the options that the provider rejected."""
 
     def __init__(
-        self, node_index: SortedNodeIndex, provider: NodeProviderPort, offerings: Offerings, registration_ns: int = REGISTRATION_NS
+        self, node_index: SortedNodeIndex, provider: NodeProviderPort, offerings: Offerings,
+        registration_ns: int = REGISTRATION_NS
     ) -> None:
         self._node_index = node_index
         self._provider = provider
@@ -63,5 +64,9 @@ class Launcher:
 
     def abandon_timed_out(self, now_ns: int) -> Ints:
         """Abandon the nodes that did not join in time, and return the option of each."""
-        timed_out = [failure for failure in self._provider.take_failures(now_ns - self._registration_ns, now_ns) if failure.timed_out]
+        timed_out = [
+            failure
+            for failure in self._provider.take_failures(now_ns - self._registration_ns, now_ns)
+            if failure.timed_out
+        ]
         return np.array([failure.group for failure in timed_out for _ in range(failure.count)], dtype=np.int64)

@@ -82,7 +82,8 @@ class RelationalSimulator:
         self._cached_tables: tuple[ClaimPods, ConstraintTables] | None = None
 
     def run(
-        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool, max_claims: int
+        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool,
+        max_claims: int
     ) -> tuple[int, Ints, Mask]:
         """Return the claim count or a failure code, the targets and the options of each claim.
 
@@ -101,8 +102,13 @@ class RelationalSimulator:
         removed[inputs.nodes.row[list(closed)]] = True
         nodes = without_nodes(self._state.node_columns(), removed)
         pods = PodPreferences(self._state, inputs.rows[queue], self._relaxation)
-        simulation = _SimulationState(self._policy, nodes, pods, self._offerings, self._provider, inputs, queue, closed, gpu)
-        result, target = simulation.place_all(strict=strict, max_claims=max_claims), np.full(len(inputs.rows), -1, dtype=np.int64)
+        simulation = _SimulationState(
+            self._policy, nodes, pods, self._offerings, self._provider, inputs, queue, closed, gpu
+        )
+        result, target = (
+            simulation.place_all(strict=strict, max_claims=max_claims),
+            np.full(len(inputs.rows), -1, dtype=np.int64),
+        )
         target[queue] = simulation.target
         return result, target, simulation.options()
 
@@ -119,8 +125,8 @@ class RelationalSimulator:
         target = np.full(len(inputs.rows), -1, dtype=np.int64)
         claim_options = np.zeros(len(inputs.options.pool), dtype=np.bool_)
         result = schedule_with_constraints(
-            queue, np.array(closed, dtype=np.int64), inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options,
-            *self._cached_tables[1], target, claim_options,
+            queue, np.array(closed, dtype=np.int64), inputs.pods, inputs.nodes._replace(is_open=is_open),
+            inputs.options, *self._cached_tables[1], target, claim_options,
         )  # fmt: skip
         return result, target, claim_options[None][: max(result, 0)]
 
@@ -128,7 +134,9 @@ class RelationalSimulator:
         nodes, groups = without_nodes(self._state.node_columns(), marked), self._provider.groups
         kind, sample = group_equivalent_pods(self._state.pod_columns(inputs.rows))
         pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
-        upcoming = [with_node_name(groups[g].template, f"coming-{k}") for k, g in enumerate(inputs.nodes.upcoming.tolist())]
+        upcoming = [
+            with_node_name(groups[g].template, f"coming-{k}") for k, g in enumerate(inputs.nodes.upcoming.tolist())
+        ]
         templates = [group.template for group in groups]
         domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
         return build_inter_pod_tables(
@@ -151,8 +159,9 @@ class _SimulationState:
     """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain."""
 
     def __init__(
-        self, policy: Policy, nodes: NodeColumns, pods: PodPreferences, offerings: Offerings, provider: NodeProviderPort,
-        inputs: SimulationInput, queue: Ints, closed: Sequence[int], gpu_filters: Sequence[Filter],
+        self, policy: Policy, nodes: NodeColumns, pods: PodPreferences, offerings: Offerings,
+        provider: NodeProviderPort, inputs: SimulationInput, queue: Ints, closed: Sequence[int],
+        gpu_filters: Sequence[Filter],
     ) -> None:  # fmt: skip
         self._policy = policy
         self._nodes = nodes
@@ -223,7 +232,9 @@ class _SimulationState:
             return 0
         if self._try_claims(pod, c, feasible):
             return 0
-        opened = self._new_claim_options(c, feasible._replace(options=self._devices.fit_claim(pod, len(self.claim_options), feasible.options)))
+        opened = self._new_claim_options(
+            c, feasible._replace(options=self._devices.fit_claim(pod, len(self.claim_options), feasible.options))
+        )
         if opened is None:
             return UNSCHEDULABLE
         if len(self.claim_options) == max_claims:
@@ -238,7 +249,9 @@ class _SimulationState:
         if not (nodes.any() or options.any()):
             return None
         decisions = [Decision.on(self._snapshot, row) for row in step.rows]
-        columns = np.logical_and.reduce([FilterResult.compute(self._policy.filters, decision).feasible for decision in decisions])
+        columns = np.logical_and.reduce(
+            [FilterResult.compute(self._policy.filters, decision).feasible for decision in decisions]
+        )
         return _FeasibleTargets(columns, nodes & columns[inputs.nodes.row], options)
 
     def _try_claims(self, pod: int, c: int, feasible: _FeasibleTargets) -> bool:
@@ -264,7 +277,9 @@ class _SimulationState:
         """Return the options of a new claim, bool[G], from one domain of the first pool that fits, or None."""
         offerings = self._offerings
         for k in range(len(self._remaining)):
-            fitting = feasible.options & self._fitting_options(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
+            fitting = (
+                feasible.options & self._fitting_options(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
+            )
             fitting &= (offerings.capacity <= self._remaining[k]).all(axis=1)
             for option in offerings.ranked(fitting).tolist():
                 if feasible.columns[self._empty[self._domain[option]][0]]:

@@ -95,11 +95,17 @@ class DisruptionClassifier(DrainClassifier):
         state, count = self._state, self._state.node_count
         if self._costs_version == state.version:
             return self._node_costs
-        nodes = np.arange(count) if self._costs_version is None else state.record(self._costs_version).places(state.pod_node)
+        nodes = (
+            np.arange(count)
+            if self._costs_version is None
+            else state.record(self._costs_version).places(state.pod_node)
+        )
         nodes = np.array([*{*nodes.tolist()} - {-1}], dtype=np.int64)
         rows, node_index = self.pods_on(nodes)
         reschedulable, old = self._is_reschedulable(rows), self._node_costs
-        costs = NodeDisruptionCosts(with_room(old.pod_counts, count), with_room(old.cost, count), with_room(old.is_blocked, count))
+        costs = NodeDisruptionCosts(
+            with_room(old.pod_counts, count), with_room(old.cost, count), with_room(old.is_blocked, count)
+        )
         costs.pod_counts[nodes] = np.bincount(node_index[reschedulable], minlength=len(nodes))
         costs.cost[nodes] = np.bincount(node_index[reschedulable], self._cost[rows[reschedulable]], len(nodes))
         costs.is_blocked[nodes] = np.bincount(node_index[self.blocking_statuses(rows) > STAYS], minlength=len(nodes))

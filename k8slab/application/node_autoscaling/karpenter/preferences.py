@@ -75,7 +75,9 @@ class PodPreferences:
         spec = self.columns.spec(pod)
         # Required node terms other than the last are tried only with all preferences in force.
         soft_is_required = self._relaxation.preferences and len(spec.node_required or ()) > 1
-        return bool(spec.affinity or (soft_is_required and spec.near_preferred)) or any(constraint.hard or soft_is_required for constraint in spec.spread)
+        return bool(spec.affinity or (soft_is_required and spec.near_preferred)) or any(
+            constraint.hard or soft_is_required for constraint in spec.spread
+        )
 
 
 def matching_nodes(requirements: NodeRequirements, nodes: NodeColumns) -> Mask:
@@ -83,4 +85,8 @@ def matching_nodes(requirements: NodeRequirements, nodes: NodeColumns) -> Mask:
     matches = np.ones(len(nodes), dtype=np.bool_)
     for term in requirements.terms:
         matches &= node_term_mask(term, nodes.labels, nodes.names)
-    return matches if requirements.tolerated is None else matches & ~soft_tainted_nodes(nodes.taints, requirements.tolerated)
+    return (
+        matches
+        if requirements.tolerated is None
+        else matches & ~soft_tainted_nodes(nodes.taints, requirements.tolerated)
+    )

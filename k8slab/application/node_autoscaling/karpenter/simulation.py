@@ -30,7 +30,16 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, Clai
 from k8slab.policies.policy import Policy
 
 Roles = npt.NDArray[np.int8]
-__all__ = ["DRAINING", "MOVING", "PENDING", "NodeClaim", "SchedulingSimulator", "SimulationInput", "SimulationResult", "SingleNodeSearch"]
+__all__ = [
+    "DRAINING",
+    "MOVING",
+    "PENDING",
+    "NodeClaim",
+    "SchedulingSimulator",
+    "SimulationInput",
+    "SimulationResult",
+    "SingleNodeSearch",
+]
 # Copies of the constants in kernels.node_claims, which is not imported until it is needed.
 DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(1, 7)
 # Targets of a pod that is not placed on an existing node.
@@ -112,7 +121,8 @@ class SchedulingSimulator:
         self._offerings = offerings
         empty = np.zeros((0, 0), dtype=np.bool_)
         self._options = LaunchOptions(
-            empty, offerings.available, offerings.capacity, offerings.pool, offerings.price, np.zeros((0, 0), dtype=np.int64)
+            empty, offerings.available, offerings.capacity, offerings.pool, offerings.price,
+            np.zeros((0, 0), dtype=np.int64)
         )
         self._marked = marked
         self._limits = np.stack([pool.limits for pool in pools])
@@ -144,10 +154,12 @@ class SchedulingSimulator:
         node_index.sync(len(upcoming))
         existing, last = node_index.by_name, state.node_count
         node_index.free[last : last + len(upcoming)] = self._offerings.available[upcoming]
-        is_open = np.concatenate([(feasibility.is_open() & ~self._marked())[existing], np.ones(len(upcoming), dtype=np.bool_)])
+        is_open = np.concatenate(
+            [(feasibility.is_open() & ~self._marked())[existing], np.ones(len(upcoming), dtype=np.bool_)]
+        )
         nodes = ClaimNodes(
-            np.concatenate([existing, np.arange(last, last + len(upcoming))]), len(existing), upcoming, is_open, node_index.free,
-            feasibility.matrix(), feasibility.on_template, node_index.start,
+            np.concatenate([existing, np.arange(last, last + len(upcoming))]), len(existing), upcoming, is_open,
+            node_index.free, feasibility.matrix(), feasibility.on_template, node_index.start,
         )  # fmt: skip
         options = self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
         pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
@@ -204,10 +216,14 @@ class SchedulingSimulator:
         """
         return self._run(inputs, pods, inputs.position[nodes].tolist(), strict=True, max_claims=1)
 
-    def _run(self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int) -> SimulationResult | None:
+    def _run(
+        self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
+    ) -> SimulationResult | None:
         queue, inputs = pods[inputs.pods.sort_key[pods].argsort()], self._release_limits(inputs, closed)
         if inputs.relational:
-            claims, target, claim_options = self._run_relational(inputs, queue, closed, strict=strict, max_claims=max_claims)
+            claims, target, claim_options = self._run_relational(
+                inputs, queue, closed, strict=strict, max_claims=max_claims
+            )
             return None if claims < 0 else self._build_result(inputs, queue, target, claim_options)
         is_open = inputs.nodes.is_open.copy()
         is_open[list(closed)] = False
@@ -215,8 +231,8 @@ class SchedulingSimulator:
         claim_options = np.zeros((max_claims + 1, len(inputs.options.pool)), dtype=np.bool_)
         used = np.zeros((max_claims + 1, self.request.shape[1]), dtype=np.int64)
         claims = kernels.node_claims.schedule(
-            queue, strict, inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options, max_claims, target, claim_options, used,
-            np.zeros(max_claims + 1, dtype=np.int64),
+            queue, strict, inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options, max_claims, target,
+            claim_options, used, np.zeros(max_claims + 1, dtype=np.int64),
         )  # fmt: skip
         return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
 
@@ -225,7 +241,9 @@ class SchedulingSimulator:
     ) -> tuple[int, Ints, Mask]:
         return self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
 
-    def _build_result(self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask) -> SimulationResult:
+    def _build_result(
+        self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask
+    ) -> SimulationResult:
         targets, count = target[queue], len(inputs.nodes.row)
         node = np.full(len(queue), UNPLACED, dtype=np.int64)
         on_node = (targets >= 0) & (targets < count)
@@ -243,8 +261,8 @@ class SchedulingSimulator:
         if inputs.relational:
             return self._find_with_plugins(inputs, search, begin)
         result: int = kernels.node_claims.find_consolidatable(
-            begin, search.nodes, search.price, search.option, search.head, search.pods, search.base, inputs.pods, inputs.nodes,
-            inputs.options, search.outcome, search.target, search.claim_options,
+            begin, search.nodes, search.price, search.option, search.head, search.pods, search.base, inputs.pods,
+            inputs.nodes, inputs.options, search.outcome, search.target, search.claim_options,
         )  # fmt: skip
         return result
 
@@ -253,14 +271,20 @@ class SchedulingSimulator:
             pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
             queue = pods[inputs.pods.sort_key[pods].argsort()]
             closed = [int(search.nodes[n])]
-            claims, _, claim_options = self._run_relational(self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1)
+            claims, _, claim_options = self._run_relational(
+                self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1
+            )
             if claims >= 0:
                 cheaper = claims == 0 or bool((inputs.options.price[claim_options[0]] < search.price[n]).any())
                 search.outcome[n] = (REPLACE if claims else DELETE) if cheaper else TOO_EXPENSIVE
                 if cheaper:
                     return n
             else:
-                search.outcome[n] = {UNSCHEDULABLE: NO_CAPACITY, CLAIM_LIMIT: MULTIPLE_CLAIMS, UPCOMING: NEEDS_UPCOMING}[claims]
+                search.outcome[n] = {
+                    UNSCHEDULABLE: NO_CAPACITY,
+                    CLAIM_LIMIT: MULTIPLE_CLAIMS,
+                    UPCOMING: NEEDS_UPCOMING,
+                }[claims]
         return len(search.nodes)
 
 
@@ -279,7 +303,9 @@ class SingleNodeSearch:
     claim_options: Mask
 
     @classmethod
-    def create(cls, inputs: SimulationInput, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, node_index: Ints) -> SingleNodeSearch:
+    def create(
+        cls, inputs: SimulationInput, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, node_index: Ints
+    ) -> SingleNodeSearch:
         """Build the arrays for these candidates.
 
         node_index : int64[P]  each pod's candidate, in ascending order; -1 for pods that every simulation includes

@@ -125,6 +125,9 @@ class EstimatorSnapshot:
         domain = self._shapes[node].labels.get(constraint.topology_key)
         if domain is None:
             return False
-        counts, domains = self._counts.get((workload, constraint.topology_key), Counter()), self._domains[constraint.topology_key]
+        counts, domains = (
+            self._counts.get((workload, constraint.topology_key), Counter()),
+            self._domains[constraint.topology_key],
+        )
         min_count = min(counts[value] for value in domains) if len(domains) >= constraint.min_domains else 0
         return counts[domain] + 1 - min_count <= constraint.max_skew

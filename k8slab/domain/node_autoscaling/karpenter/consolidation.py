@@ -101,7 +101,9 @@ def cheaper_options(options: Mask, price: Floats, kind: Ints, removed_kind: Ints
     return options & (price < limit)
 
 
-def spot_options(options: Mask, price: Floats, spot: Mask, removed_spot: Mask, *, spot_to_spot: bool) -> tuple[Mask, str]:
+def spot_options(
+    options: Mask, price: Floats, spot: Mask, removed_spot: Mask, *, spot_to_spot: bool
+) -> tuple[Mask, str]:
     """Apply the spot-to-spot rules. Return the remaining options, bool[G], and a reason if none remain.
 
     options      : bool[G]  result of `cheaper_options`

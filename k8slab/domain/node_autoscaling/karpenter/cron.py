@@ -84,11 +84,15 @@ class Cron:
         return by_month or by_week if self.either_day else by_month and by_week
 
     def _first_on_day(self, day: datetime, start: datetime) -> datetime | None:
-        activations = (day.replace(hour=hour, minute=minute) for hour in sorted(self.hours) for minute in sorted(self.minutes))
+        activations = (
+            day.replace(hour=hour, minute=minute) for hour in sorted(self.hours) for minute in sorted(self.minutes)
+        )
         return next((activation for activation in activations if activation >= start), None)
 
 
-def _parse_field(text: str, schedule: str, name: str, minimum: int, maximum: int, names: dict[str, int]) -> frozenset[int]:
+def _parse_field(
+    text: str, schedule: str, name: str, minimum: int, maximum: int, names: dict[str, int]
+) -> frozenset[int]:
     values: set[int] = set()
     for part in filter(None, text.split(",")):
         values |= _parse_range(part, f"schedule {schedule!r}, {name}", minimum, maximum, names)

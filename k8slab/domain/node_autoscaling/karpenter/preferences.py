@@ -72,11 +72,19 @@ def relaxations(spec: PodSpec, relaxation: RelaxationPolicy) -> tuple[Relaxation
         strict_spec = replace(spec, node_required=tuple(required)) if has_alternatives and spec.spread else spec
         # One spec per term, so that the exception for the first pod of a self-affine group applies to each term.
         affinity_specs = [replace(strict_spec, affinity=(term,)) for term in affinity]
-        spread = tuple(replace(constraint, hard=constraint.hard or index in soft) for index, constraint in enumerate(spec.spread))
+        spread = tuple(
+            replace(constraint, hard=constraint.hard or index in soft) for index, constraint in enumerate(spec.spread)
+        )
         strict_spec = replace(strict_spec, anti_affinity=(*spec.anti_affinity, *anti_affinity), spread=spread)
         # Upstream reads only the label expressions of a preferred term, and ignores a term that has none.
         preferred_terms = [NodeTerm(term.expressions) for term in nodes[:1] if term.expressions]
-        steps.append(RelaxationStep((strict_spec, *affinity_specs), (*required[: int(has_alternatives)], *preferred_terms), relaxation.taints))
+        steps.append(
+            RelaxationStep(
+                (strict_spec, *affinity_specs),
+                (*required[: int(has_alternatives)], *preferred_terms),
+                relaxation.taints,
+            )
+        )
         remaining = (required if len(required) > 1 else None) or affinity or anti_affinity or nodes or soft
         if not remaining:
             break

@@ -90,7 +90,10 @@ def request_of(pod: ScaledPod, resource: str, container: str | None = None, *, p
 
 def _pod_level_request(pod: ScaledPod, resource: str) -> int:
     containers, init = (
-        tuple(ContainerResources(container.name, container.requests, restart_always=container.restart_always) for container in group)
+        tuple(
+            ContainerResources(container.name, container.requests, restart_always=container.restart_always)
+            for container in group
+        )
         for group in (pod.containers, pod.init_containers)
     )
     totals = pod_requests(AdmittedPod(containers, init, requests=pod.pod_requests))

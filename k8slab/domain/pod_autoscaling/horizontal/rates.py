@@ -35,7 +35,9 @@ class Limited:
     reason: str
 
 
-def clamp(current: int, desired: int, min_replicas: int, max_replicas: int, factor: float = 2.0, minimum: float = 4.0) -> Limited:
+def clamp(
+    current: int, desired: int, min_replicas: int, max_replicas: int, factor: float = 2.0, minimum: float = 4.0
+) -> Limited:
     """Limit an HPA without spec.behavior to its replica bounds and to max(factor * current, minimum).
 
     >>> clamp(3, 50, 1, 100), clamp(3, 0, 1, 100)
@@ -49,7 +51,8 @@ def clamp(current: int, desired: int, min_replicas: int, max_replicas: int, fact
 
 
 def limit_rate(
-    current: int, desired: int, min_replicas: int, max_replicas: int, behavior: Behavior, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int
+    current: int, desired: int, min_replicas: int, max_replicas: int, behavior: Behavior, up_events: ScaleEvents,
+    down_events: ScaleEvents, now_ns: int
 ) -> Limited:
     """Limit an HPA with spec.behavior to its replica bounds and to the policies of the scaling direction."""
     if desired > current:
@@ -63,7 +66,9 @@ def limit_rate(
     return Limited(desired, WITHIN_RANGE)
 
 
-def scale_up_limit(current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
+def scale_up_limit(
+    current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int
+) -> int:
     """Return the highest replica count that the scale-up policies allow.
 
     Each policy starts from the replica count at the start of its period. Percentages are rounded up, because a
@@ -79,7 +84,9 @@ def scale_up_limit(current: int, rules: ScalingRules, up_events: ScaleEvents, do
     )
 
 
-def scale_down_limit(current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
+def scale_down_limit(
+    current: int, rules: ScalingRules, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int
+) -> int:
     """Return the lowest replica count that the scale-down policies allow.
 
     selectPolicy Max selects the largest change, which is the lowest count.
@@ -116,6 +123,8 @@ def store_event(events: ScaleEvents, change: int, rules: ScalingRules | None, no
     return (*marked, new)
 
 
-def _at_period_start(current: int, policy: ScalingPolicy, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int) -> int:
+def _at_period_start(
+    current: int, policy: ScalingPolicy, up_events: ScaleEvents, down_events: ScaleEvents, now_ns: int
+) -> int:
     added = change_within(up_events, policy.period_seconds, now_ns)
     return current - added + change_within(down_events, policy.period_seconds, now_ns)

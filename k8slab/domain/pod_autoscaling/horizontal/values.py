@@ -169,7 +169,9 @@ def with_defaults(
     )
 
 
-def _rules_with_defaults(rules: ScalingRules | None, window_seconds: int, policies: tuple[ScalingPolicy, ...]) -> ScalingRules:
+def _rules_with_defaults(
+    rules: ScalingRules | None, window_seconds: int, policies: tuple[ScalingPolicy, ...]
+) -> ScalingRules:
     specified = rules if rules is not None else ScalingRules()
     window = specified.stabilization_window_seconds
     return ScalingRules(

@@ -208,7 +208,8 @@ def _node_may_fit(event: Event, pod: PodInfo) -> bool:
             return _fits_empty(pod, node)
         case NodeUpdated(before, after):
             return _fits_empty(pod, after) and any(
-                after.allocatable.get(name, 0) > before.allocatable.get(name, 0) for name in (PODS, *_nonzero_requests(pod))
+                after.allocatable.get(name, 0) > before.allocatable.get(name, 0)
+                for name in (PODS, *_nonzero_requests(pod))
             )
     return False
 
@@ -260,7 +261,9 @@ def _spread_hint(event: Event, pod: PodInfo, constraints: tuple[SpreadConstraint
             if not (_counts_for_spread(before, pod) and _counts_for_spread(after, pod)):
                 return False
             tolerates_more = after.key == pod.key and before.tolerations != after.tolerations
-            return any((tolerates_more and item.honor_taints) or _match_changed(item, before, after) for item in constraints)
+            return any(
+                (tolerates_more and item.honor_taints) or _match_changed(item, before, after) for item in constraints
+            )
     return False
 
 

@@ -199,7 +199,8 @@ class PodQueue:
         self._entries: dict[str, _Entry] = {}
         self._active, self._backing_off, self._error_backoff, self._unschedulable = _Heap(), _Heap(), _Heap(), _Heap()
         self._heaps: dict[SubQueue, _Heap] = {
-            "active": self._active, "backoff": self._backing_off, "error": self._error_backoff, "unschedulable": self._unschedulable,
+            "active": self._active, "backoff": self._backing_off, "error": self._error_backoff,
+            "unschedulable": self._unschedulable,
         }  # fmt: skip
         # Unschedulable and gated pods by rejecting plugin, and the gating plugin of each gated pod.
         self._rejected: dict[str, dict[str, _Entry]] = {}
@@ -396,7 +397,9 @@ class PodQueue:
         heaps = self._heaps.values()
         gated = sorted((self._entries[key] for key in self._gated), key=lambda entry: entry.sequence)
         in_flight = (entry for entry in self._in_flight.values() if entry.place == "in flight")
-        return [self._status(entry) for group in (*(heap.entries() for heap in heaps), gated, in_flight) for entry in group]
+        return [
+            self._status(entry) for group in (*(heap.entries() for heap in heaps), gated, in_flight) for entry in group
+        ]
 
     # -- transitions ---------------------------------------------------------------------
 

@@ -174,7 +174,9 @@ def _pods_metric(case: Json) -> Json:
 
 def _value(case: Json) -> Json:
     target = case["target_value_milli"]
-    return _to_json(value_proposal(_pods(case), case["values_milli"], case["current_replicas"], target, _tolerance(case)))
+    return _to_json(
+        value_proposal(_pods(case), case["values_milli"], case["current_replicas"], target, _tolerance(case))
+    )
 
 
 def _per_pod(case: Json) -> Json:

@@ -43,7 +43,9 @@ def _budget_active(case: Json) -> Json:
 
 
 def _score(case: Json) -> Json:
-    move = ConsolidationMove(case["savings"], case["disruption_cost"], case["pool_total_cost"], case["pool_total_disruption_cost"])
+    move = ConsolidationMove(
+        case["savings"], case["disruption_cost"], case["pool_total_cost"], case["pool_total_disruption_cost"]
+    )
     score = balanced_score(move)
     score_field = {} if math.isinf(score) else {"score": score}
     return {"approved": approves(move, case["k"]), **score_field}

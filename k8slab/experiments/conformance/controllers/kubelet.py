@@ -99,7 +99,9 @@ def _probe(case: Json) -> Json:
     for record in case["steps"]:
         if first and "initial_state" in case:
             worker, first = replace(worker, state=ProbeResult(case["initial_state"])), False
-        worker = step(probe, worker, _observation(probe, record, new_container=first or record.get("new_container", False)))
+        worker = step(
+            probe, worker, _observation(probe, record, new_container=first or record.get("new_container", False))
+        )
         first = False
         result["states"].append(worker.state.value if worker.state is not None else None)
         result["on_hold"].append(worker.on_hold)

@@ -174,7 +174,9 @@ def _numbered_taint(number: Any) -> Taint:
 
 
 def _toleration(record: Json) -> TimedToleration:
-    return TimedToleration(Toleration(_numbered_taint(record["taint"]).key, "Exists", "", "NoExecute"), record.get("seconds"))
+    return TimedToleration(
+        Toleration(_numbered_taint(record["taint"]).key, "Exists", "", "NoExecute"), record.get("seconds")
+    )
 
 
 def _queue(case: Json) -> Json:

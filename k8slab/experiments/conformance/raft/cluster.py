@@ -188,7 +188,9 @@ class ScriptRunner:
     def deliver(self, member: int, *, drop: bool = False, kind: str | None = None) -> bool:
         """Deliver or drop the queued messages for a member. Return whether there were any."""
         target = name(member)
-        selected = [item for item in self.queue if item.target == target and kind in (None, getattr(item, "kind", None))]
+        selected = [
+            item for item in self.queue if item.target == target and kind in (None, getattr(item, "kind", None))
+        ]
         self.queue = [item for item in self.queue if not any(item is other for other in selected)]
         for item in selected if not drop else ():
             self._dispatch(self.nodes[member], item)
@@ -395,7 +397,9 @@ class ScheduleRunner:
         self.lost: list[LostSnapshot] = []
         self.blocked: set[tuple[int, int]] = set()
         config = replace(
-            decode_config(case["config"], pre_vote=case["config"]["pre_vote"], check_quorum=case["config"]["check_quorum"]),
+            decode_config(
+                case["config"], pre_vote=case["config"]["pre_vote"], check_quorum=case["config"]["check_quorum"]
+            ),
             step_down_on_removal=True,
             payload_bytes=payload_bytes,
         )
@@ -572,7 +576,9 @@ def check_schedule(case: Case) -> CaseResult:
         current = schedule.observe()
         # A restarted node reports its full state.
         known = {member: state for member, state in before.items() if state["up"]}
-        changed_nodes = {m: state for m, state in current.items() if before.get(m) != state or (state["up"] and m not in known)}
+        changed_nodes = {
+            m: state for m, state in current.items() if before.get(m) != state or (state["up"] and m not in known)
+        }
         observed = {**observed, "expect": changed_nodes, "leader": schedule.leader}
         before = current
         actual.append(observed)

@@ -19,7 +19,9 @@ _SUBJECT_ID: Final = 1
 
 
 def check_paper(case: Case) -> CaseResult:
-    handler = next((handler for stimulus, handler in _STIMULI.items() if stimulus in case), None) or _RULES[case["rule"]]
+    handler = (
+        next((handler for stimulus, handler in _STIMULI.items() if stimulus in case), None) or _RULES[case["rule"]]
+    )
     return compare_exactly("A", case["expect"], handler(case))
 
 
