@@ -296,7 +296,8 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
     for key, value in declared.items():
         if not isinstance(value, NodeInput):
             raise PluginError(
-                f"plugin {plugin_name!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or array(...)"
+                f"plugin {plugin_name!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or "
+                "array(...)"
             )
         if key not in parameters:
             raise PluginError(f"plugin {plugin_name!r} declares {key!r} but its function has only {parameters}")

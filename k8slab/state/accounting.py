@@ -63,7 +63,8 @@ class ResourceAccounting(StateQueries):
             subject = f"pod {self.pod_name(pod_rows[0])!r}" if len(pod_rows) == 1 else f"{len(pod_rows):,} pods"
             capacity = int(self.allocatable[resource, node])
             raise NotEnoughCapacity(
-                f"cannot {action.format(subject)} node {self.node_name(node)!r}: {int(charge[resource, position]):,} more "
+                f"cannot {action.format(subject)} node {self.node_name(node)!r}: "
+                f"{int(charge[resource, position]):,} more "
                 f"{self.schema.columns[resource]} requested but "
                 f"{max(capacity - int(self.requested[resource, node]), 0):,} of {capacity:,} are free"
             )

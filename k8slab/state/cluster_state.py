@@ -111,7 +111,8 @@ class ClusterState(NodeMutations, PodMutations):
             )
             if invalid >= 0:
                 raise StateConflict(
-                    f"cannot play {VERBS[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row {node_rows[invalid]} at "
+                    f"cannot play {VERBS[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row "
+                    f"{node_rows[invalid]} at "
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )

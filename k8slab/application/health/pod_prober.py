@@ -34,7 +34,8 @@ def ready_after(probes: Probes, startup_ns: int, where: str) -> int:
     outcome = predict_probe_outcome(probes, ContainerHistory(0, 0, startup_ns))
     if outcome.killed_by is not None:
         raise InputError(
-            f"{where}: the {outcome.killed_by.value} probe kills every container after {outcome.kills_ns / 1e9:g} s, but the "
+            f"{where}: the {outcome.killed_by.value} probe kills every container after {outcome.kills_ns / 1e9:g} "
+            "s, but the "
             f"application responds only after {startup_ns / 1e9:g} s; increase the initial delay"
         )
     return outcome.ready[0][0] if outcome.ready else 0

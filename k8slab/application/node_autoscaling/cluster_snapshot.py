@@ -272,5 +272,5 @@ class ClusterSnapshot:
 def _conditions() -> npt.NDArray[np.int8]:
     """Return the condition of a live node for each node state code."""
     codes = kernels.cluster_snapshot
-    ready = {NodeState.READY: codes.OPEN, NodeState.CORDONED: codes.CORDONED}
+    ready = {NodeState.READY: codes.SCHEDULABLE, NodeState.CORDONED: codes.CORDONED}
     return np.array([ready.get(state, codes.UNREADY) for state in NODE_STATES], dtype=np.int8)

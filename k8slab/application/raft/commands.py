@@ -93,7 +93,8 @@ class CommandLog:
             if request_id not in self._outcomes:
                 self._leader_term = 0
                 raise NotCommitted(
-                    f"member {request_id[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a majority. "
+                    f"member {request_id[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a "
+                    "majority. "
                     "The command may still take effect, so check the state before retrying"
                 )
             outcome, error = self._outcomes.pop(request_id)

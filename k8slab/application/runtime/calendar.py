@@ -211,7 +211,8 @@ class Calendar:
                 if not ran:
                     return round_number > 0
         raise StateConflict(
-            f"controllers trigger each other endlessly at {now_ns:,} ns: {', '.join(controller.name for controller in ran)}"
+            f"controllers trigger each other endlessly at {now_ns:,} ns: "
+            f"{', '.join(controller.name for controller in ran)}"
         )
 
     def run_until(self, until_ns: int, on_step: Callable[[int], None] | None = None) -> None:

@@ -307,7 +307,8 @@ class Backtest:
         else:
             text += (
                 f"; the 95th percentile pending time is {waits[best[0]]:,.0f} s with "
-                f"{'it' if len(cheapest) == 1 else joined(best)}, and {waits[fastest[0]]:,.0f} s with {joined(others)}, "
+                f"{'it' if len(cheapest) == 1 else joined(best)}, and {waits[fastest[0]]:,.0f} s with "
+                f"{joined(others)}, "
                 f"which {'costs' if len(others) == 1 else 'cost'} {cost[others[0]]:,.2f}."
             )
         # An autoscaler can look cheap because it leaves pods unscheduled.
@@ -406,7 +407,8 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
     if not groups:
         type_names = ", ".join(type(autoscaler).__name__ for autoscaler in autoscalers) or "none"
         raise InputError(
-            f"{name}: no node autoscaler (found {type_names}), so node prices are unknown. Add one; for a fixed cluster, "
+            f"{name}: no node autoscaler (found {type_names}), so node prices are unknown. Add one; for a fixed "
+            "cluster, "
             "use a ClusterAutoscaler whose NodeGroups have min_size=max_size."
         )
     cluster, parts = simulation.cluster, simulation.parts

@@ -526,7 +526,8 @@ class Run:
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(metric_label(name))}</td><td>{format_metric(value, unit)}</td></tr>"
+            f"<tr><td style='text-align:left'>{escape(metric_label(name))}</td><td>{format_metric(value, unit)}"
+            "</td></tr>"
             for name, (value, unit) in self.metrics.items()
             if not name.endswith("_told") or value
         )

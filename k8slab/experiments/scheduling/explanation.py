@@ -137,8 +137,14 @@ class Explanation:
             return f"{self.pod} is unschedulable under {self.policy}. {self.message}{self._preemption_text}"
         if self.victims:
             preempting = f"preempting {', '.join(self.victims)}"
-            return f"{self.pod} was placed on {self.chosen} by {self.policy}, {preempting}. {self.message}{self._eviction_text}"
-        return f"{self.pod} was placed on {self.chosen} by {self.policy}. {self.message}{self._lead_text}{self._eviction_text}"
+            return (
+                f"{self.pod} was placed on {self.chosen} by {self.policy}, {preempting}. "
+                f"{self.message}{self._eviction_text}"
+            )
+        return (
+            f"{self.pod} was placed on {self.chosen} by {self.policy}. "
+            f"{self.message}{self._lead_text}{self._eviction_text}"
+        )
 
     @property
     def _preemption_text(self) -> str:
@@ -385,6 +391,7 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
     change = {name: first_leads.get(name, 0.0) - second_leads.get(name, 0.0) for name in (*first_leads, *second_leads)}
     plugin = max(change, key=lambda name: change[name])
     return plugin, (
-        f"{plugin} caused the difference: it favors the first node over the second by {first_leads.get(plugin, 0.0):g} in "
+        f"{plugin} caused the difference: it favors the first node over the second by "
+        f"{first_leads.get(plugin, 0.0):g} in "
         f"{first.policy.name} and {second_leads.get(plugin, 0.0):g} in {second.policy.name}"
     )

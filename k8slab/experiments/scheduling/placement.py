@@ -195,7 +195,8 @@ def check_inputs(cluster: object, workload: object) -> None:
         if not isinstance(value, kind):
             name, expected = kind.__name__.lower(), f"k8slab.{kind.__name__}"
             raise InputError(
-                f"{name} is a {type(value).__name__}; expected a {expected}. Use {expected}.from_frame(frame) for a frame"
+                f"{name} is a {type(value).__name__}; expected a {expected}. Use {expected}.from_frame(frame) for "
+                "a frame"
             )
     assert isinstance(cluster, Cluster)
     assert isinstance(workload, Workload)

@@ -226,7 +226,8 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
     def _repr_html_(self) -> str:
         rows = "".join(
             f"<tr><td style='text-align:left'>{escape(entry.name)}</td>"
-            f"<td style='text-align:left'>{escape(format_resources(entry))}</td><td>{entry.price_per_hour:.3f}</td></tr>"
+            f"<td style='text-align:left'>{escape(format_resources(entry))}</td><td>{entry.price_per_hour:.3f}"
+            "</td></tr>"
             for entry in self.values()
         )
         return f"<table><tr><th>instance type</th><th>allocatable</th><th>price per hour</th></tr>{rows}</table>"

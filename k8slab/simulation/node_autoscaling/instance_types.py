@@ -300,7 +300,8 @@ def check_groups(groups: Sequence[NodeGroup]) -> None:
         initial_counts[kind.name] = initial_counts.get(kind.name, 0) + group.first_size
         if kind.limit is not None and initial_counts[kind.name] > kind.limit:
             raise InputError(
-                f"{group}: the groups start with {initial_counts[kind.name]} nodes of {kind}, above its limit of {kind.limit}"
+                f"{group}: the groups start with {initial_counts[kind.name]} nodes of {kind}, above its limit of "
+                f"{kind.limit}"
             )
 
 
