@@ -110,16 +110,8 @@ def _cap_sizes(size: npt.NDArray[np.float64], mean: float, limit: float) -> npt.
     return mean + (size - mean) * ((limit - mean) / (maximum - mean)) if mean < limit else size * (limit / maximum)
 
 
-def _default_target_demand(pods: int) -> tuple[list[float], list[int]]:
-    """Return `_target_demand` of an empty synthetic cluster with one node per ten pods."""
-    allocatable = synthetic_cluster(-(-pods // 10), zones=3, seed=0)["allocatable"][:2]
-    totals = zip(map(float, allocatable.sum(axis=1)), (CPU_FILL, MEMORY_FILL), strict=True)
-    return [total - (1.0 - fill) * total for total, fill in totals], allocatable.max(axis=1).tolist()
-
-
 def _target_demand(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]:
-    """Return the total cpu and memory to request, and the largest free amounts, over ready nodes without hard taints.
-    """
+    """Return the total cpu and memory to request, and the largest free amounts, over the schedulable nodes."""
     eligible = (cluster.states == 0) & np.array(
         [taints is None or all(t.effect == "PreferNoSchedule" for t in taints) for taints in cluster.taints.to_array()]
     )
@@ -138,12 +130,26 @@ def _target_demand(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]
         largest.append(int(free[r].max()))
         if demand[-1] <= 0 or largest[-1] <= 0:
             raise InputError(f"cannot size pods for {cluster!r}: {fill:.0%} of its {resource} is already in use")
-    cores, memory = (free[cluster.schema.index(name)].astype(np.float64) for name in (CPU, MEMORY))
+    cores, memory = (free[cluster.schema.index(name)] for name in (CPU, MEMORY))
+    return _limit_memory_demand(demand, cores, memory), largest
+
+
+def _default_target_demand(pods: int) -> tuple[list[float], list[int]]:
+    """Return `_target_demand` of an empty synthetic cluster with one node per ten pods."""
+    allocatable = synthetic_cluster(-(-pods // 10), zones=3, seed=0)["allocatable"][:2]
+    totals = zip(map(float, allocatable.sum(axis=1)), (CPU_FILL, MEMORY_FILL), strict=True)
+    demand = [total - (1.0 - fill) * total for total, fill in totals]
+    return _limit_memory_demand(demand, *allocatable), allocatable.max(axis=1).tolist()
+
+
+def _limit_memory_demand(demand: list[float], free_cpu: Ints, free_memory: Ints) -> list[float]:
+    """Return the cpu and memory `demand`, with less memory if the free amounts per node require it."""
+    demand, cores, memory = [*demand], free_cpu.astype(np.float64), free_memory.astype(np.float64)
     # On nodes with little memory per core, pods of the average shape would strand cores. Reduce the memory demand until
     # 99 % of the cores are usable.
     while np.minimum(cores, memory * (demand[0] / demand[1])).sum() < 0.99 * np.where(memory > 0, cores, 0.0).sum():
         demand[1] *= 0.95
-    return demand, largest
+    return demand
 
 
 _CPU_STEPS: Final = (1, 2, 5, 10, 25, 50)

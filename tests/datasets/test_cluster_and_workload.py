@@ -646,3 +646,9 @@ def test_they_look_well_in_a_notebook():
     assert "1,000 pods" in text
     assert "100" in text
     assert repr(cluster) == "Cluster(1 node in 1 zone, 4 cores, 8 GiB)"
+
+
+@pytest.mark.parametrize("pods", [1, 50, 60, 100, 101, 1000])
+def test_synthetic_workload_is_sized_for_one_node_per_ten_pods_by_default(pods):
+    sized = Workload.synthetic(pods, cluster=Cluster.synthetic(-(-pods // 10)))
+    assert Workload.synthetic(pods).content_hash() == sized.content_hash()
