@@ -17,6 +17,7 @@ from k8slab.cli.results import (
     result_folder,
 )
 from k8slab.extras import install_hint
+from k8slab.limits import WORKERS
 
 if TYPE_CHECKING:
     from k8slab.experiments.fgd.reproduction import Reproduction
@@ -102,6 +103,8 @@ def reproduce_command(
     from k8slab.analysis.fgd.reproduction import render
     from k8slab.experiments.fgd.reproduce import reproduce_fgd
 
+    if workers is not None:
+        WORKERS.check(workers, "--workers")
     if data is None:
         print_message(
             "no --data: using the embedded workload, which resembles the published trace but is not identical"

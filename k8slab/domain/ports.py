@@ -935,16 +935,16 @@ class ControllerPort(Protocol):
     A controller may set the following optional attributes to declare which events it watches. A simulation can
     fast-forward through events that no controller watches.
 
-    heeds_pods : bool, default True
+    watches_pods : bool, default True
         If False, pods that merely arrive, are bound and succeed do not wake the controller, although the state's
         version changes.
-    heeds_waiting : bool, default False
-        If True while `heeds_pods` is False, unschedulable pods still wake the controller and end a fast-forward.
-    heeds_pods_on : iterable of int
+    watches_pending : bool, default False
+        If True while `watches_pods` is False, unschedulable pods still wake the controller and end a fast-forward.
+    watches_pods_on : iterable of int
         Node rows. Pods that are bound to or finish on these nodes wake the controller.
-    heeds_nodes : bool, default True
-        If False, nodes that join do not wake the controller, except those that `heeds_node` selects.
-    heeds_node : callable
+    watches_nodes : bool, default True
+        If False, nodes that join do not wake the controller, except those that `watches_node` selects.
+    watches_node : callable
         Takes the labels and taints of a joining node, and returns whether it wakes the controller.
     """
 

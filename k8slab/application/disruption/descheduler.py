@@ -83,8 +83,8 @@ class Descheduler:
 
     name = "descheduler"
     rank: int = Rank.HEALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,

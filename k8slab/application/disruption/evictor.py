@@ -59,8 +59,8 @@ class Evictor:
 
     name = "evictor"
     rank: int = Rank.HEALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = (
         "cordon", "delete", "drain", "evict", "forget", "lose", "preempt", "regain", "run_once", "take_over",

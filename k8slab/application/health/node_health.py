@@ -35,8 +35,8 @@ class NodeHealthMonitor:
 
     name = "node-health"
     rank: int = Rank.HEALTH
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
     VERBS: Final = ("judge",)
     MEMORY: Final = ("_saved_readiness", "_since")

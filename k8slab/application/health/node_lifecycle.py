@@ -65,8 +65,8 @@ class NodeLifecycleController:
 
     name = "node-lifecycle"
     rank: int = Rank.NODE_LIFECYCLE
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("changed", "run_once")
     MEMORY: Final = (
@@ -124,11 +124,11 @@ class NodeLifecycleController:
             self._queues[zone] = EvictionQueue(rate)
 
     @property
-    def heeds_pods_on(self) -> Collection[int]:
+    def watches_pods_on(self) -> Collection[int]:
         """The nodes with NoExecute taints, on which new pods need eviction timers."""
         return self._evicting.keys()
 
-    def heeds_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
+    def watches_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
         """Return whether adding this ready node is relevant. A normal zone stays normal."""
         if self._unhealthy_rows and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
             return True
@@ -236,7 +236,7 @@ class NodeLifecycleController:
         event_types = record.verb.tobytes()
         added = record.node[record.verb == _ADDED].tolist() if _ADDED in event_types else ()
         return _REMOVED in event_types or any(
-            self._ready(row) != "True" or self.heeds_node(self._state.node_labels(row), ()) for row in added
+            self._ready(row) != "True" or self.watches_node(self._state.node_labels(row), ()) for row in added
         )
 
     def _matches_last_pass(self) -> bool:

@@ -54,8 +54,8 @@ class PodProber:
 
     name = "prober"
     rank: int = Rank.KUBELET
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
     VERBS: Final = ("fall_ill", "get_well", "run_once")
     MEMORY: Final = ("_due", "_unhealthy", "_sequence", "_plan")

@@ -81,8 +81,8 @@ class ClusterAutoscaler:
     """
 
     rank: int = Rank.AUTOSCALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,
@@ -142,7 +142,7 @@ class ClusterAutoscaler:
         return self._snapshot.counts().total
 
     @property
-    def heeds_pods_on(self) -> list[int]:
+    def watches_pods_on(self) -> list[int]:
         """The nodes being deleted. Their pods are watched so that each node is removed once it is empty."""
         return self._deletion.deleting_nodes()
 

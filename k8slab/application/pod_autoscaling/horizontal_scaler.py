@@ -81,8 +81,8 @@ class HorizontalScaler:
 
     name = "horizontal-autoscaler"
     rank: int = Rank.AUTOSCALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,

@@ -47,8 +47,8 @@ class ThresholdScaler:
     """
 
     rank: int = Rank.AUTOSCALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,

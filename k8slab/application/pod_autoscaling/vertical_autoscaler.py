@@ -88,8 +88,8 @@ class VerticalAutoscaler:
 
     name = "vertical-autoscaler"
     rank: int = Rank.AUTOSCALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,

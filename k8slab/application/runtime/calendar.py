@@ -16,6 +16,14 @@ from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 
 # Maximum rounds in which controllers may trigger each other within one time step. Converging ones need far fewer.
 MAX_ROUNDS: Final = 1000
+# Users' controllers may still declare their watches under the released attribute names.
+_RELEASED_NAMES: Final = {
+    "watches_pods": "heeds_pods",
+    "watches_pending": "heeds_waiting",
+    "watches_pods_on": "heeds_pods_on",
+    "watches_nodes": "heeds_nodes",
+    "watches_node": "heeds_node",
+}
 
 
 class Rank(IntEnum):
@@ -124,11 +132,11 @@ class Calendar:
 
     Controllers allow fast-forwarding by declaring the events that they watch:
 
-    - `heeds_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding requires
+    - `watches_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding requires
       this of every controller that the fast-forwarder does not cover.
-    - `heeds_waiting = True`: unschedulable pods wake it.
-    - `heeds_pods_on`: bindings and completions on these nodes wake it.
-    - `heeds_nodes = False`: joining nodes do not wake it, unless `heeds_node(labels, taints)` returns True.
+    - `watches_pending = True`: unschedulable pods wake it.
+    - `watches_pods_on`: bindings and completions on these nodes wake it.
+    - `watches_nodes = False`: joining nodes do not wake it, unless `watches_node(labels, taints)` returns True.
     """
 
     fast_forwarder: FastForwardPort | None = None
@@ -188,10 +196,9 @@ class Calendar:
         self._scanner = next(
             (controller for controller in self._controllers if isinstance(controller, ScanningController)), None
         )
-        self._pod_watchers = [controller for controller in self._controllers if hasattr(controller, "heeds_pods_on")]
-        self._node_predicates = [
-            controller.heeds_node for controller in self._controllers if hasattr(controller, "heeds_node")
-        ]
+        self._pod_watchers = [one for one in self._controllers if _watch(one, "watches_pods_on", None) is not None]
+        predicates = (_watch(controller, "watches_node", None) for controller in self._controllers)
+        self._node_predicates = [predicate for predicate in predicates if predicate is not None]
 
     def next_ns(self) -> int:
         """Return the next time at which a controller is due, or NEVER."""
@@ -252,11 +259,11 @@ class Calendar:
                     scanner_ns = next_ns
                 elif next_ns < before_ns and controller not in self._lookahead:
                     before_ns = next_ns
-        if before_ns <= at_ns or _any_watches("heeds_pods", others, default=True):
+        if before_ns <= at_ns or _any_watches("watches_pods", others, default=True):
             return False
-        may_join = (lambda _: False) if _any_watches("heeds_nodes", others, default=True) else self._is_unwatched
+        may_join = (lambda _: False) if _any_watches("watches_nodes", others, default=True) else self._is_unwatched
         # The scan schedule is needed only if the scanner is due before the others or watches pending pods.
-        needs_scans = scanner_ns < before_ns or getattr(scanner, "heeds_waiting", False)
+        needs_scans = scanner_ns < before_ns or _watch(scanner, "watches_pending", False)
         scans = scanner.scan_schedule(self._clock.now()) if scanner is not None and needs_scans else None
         if scanner is not None and scans is not None:
             if scans.period_ns == 0 and scans.next_ns <= at_ns:
@@ -269,8 +276,8 @@ class Calendar:
         with self._lock:
             advanced = forwarder.fast_forward(
                 min(before_ns, scanner_ns), self._lookahead, may_join=may_join, scans=scans,
-                allow_pending=not _any_watches("heeds_waiting", others, default=False),
-                watched_nodes=[row for controller in self._pod_watchers for row in controller.heeds_pods_on],
+                allow_pending=not _any_watches("watches_pending", others, default=False),
+                watched_nodes=[row for watcher in self._pod_watchers for row in _watch(watcher, "watches_pods_on", ())],
             )  # fmt: skip
         if scanner is not None and scans is not None and advanced:
             scanner.skip_scans(self._clock.now())
@@ -290,5 +297,11 @@ class Calendar:
         return ran
 
 
-def _any_watches(flag: str, controllers: Iterable[ControllerPort], *, default: bool) -> bool:
-    return any(map(getattr, controllers, repeat(flag), repeat(default)))
+def _watch(controller: object, name: str, default: Any) -> Any:
+    """Return a controller's watch declaration, under its current or its released name."""
+    value = getattr(controller, name, None)
+    return getattr(controller, _RELEASED_NAMES[name], default) if value is None else value
+
+
+def _any_watches(name: str, controllers: Iterable[ControllerPort], *, default: bool) -> bool:
+    return any(map(_watch, controllers, repeat(name), repeat(default)))

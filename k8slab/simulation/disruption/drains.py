@@ -55,8 +55,8 @@ class Drains:
 
     name = "drains"
     rank: int = Rank.HEALING
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(self, drains: Sequence[Drain], evictor: Evictor, state: ClusterStatePort) -> None:
         self._evictor = evictor

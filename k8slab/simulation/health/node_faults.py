@@ -31,8 +31,8 @@ class NodeFaults:
 
     name = "node-faults"
     rank: int = Rank.FAULTS
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(self, faults: FaultTimes, kubelets: Kubelets, evictor: Evictor, slowed: Watcher | None = None) -> None:
         self._kubelets = kubelets

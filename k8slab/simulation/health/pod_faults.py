@@ -82,8 +82,8 @@ class ContainerFaults:
     """
 
     rank: int = Rank.FAULTS
-    heeds_pods = False
-    heeds_nodes = False
+    watches_pods = False
+    watches_nodes = False
 
     def __init__(
         self,

@@ -88,7 +88,7 @@ class Cloud:
 
     name = "cloud"
     rank: int = Rank.FAULTS
-    heeds_pods = False
+    watches_pods = False
 
     def __init__(self, world: World, groups: tuple[NodeGroup, ...]) -> None:
         check_groups(groups)

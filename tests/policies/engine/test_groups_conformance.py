@@ -19,6 +19,9 @@ from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_ther
 
 Json = Mapping[str, Any]
 
+# Generated controllers have templates that differ from their pods.
+pytestmark = pytest.mark.filterwarnings(r"ignore:Kept \d+ existing pods? despite")
+
 
 @recorded_there
 @pytest.mark.parametrize("category", CATEGORIES)

@@ -102,7 +102,7 @@ def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("k8slab.simulation.runtime.engine.Player", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._compute_status(*asked).status)
     patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)
-    patch.setattr(NodeLifecycleController, "heeds_node", lambda *_: True)
+    patch.setattr(NodeLifecycleController, "watches_node", lambda *_: True)
     patch.setattr(Heartbeats, "cause_no_suspicion", lambda *_: False)
 
 

@@ -100,8 +100,8 @@ class Karpenter:
     """
 
     rank: int = Rank.AUTOSCALING
-    heeds_pods = False
-    heeds_waiting = True
+    watches_pods = False
+    watches_pending = True
 
     def __init__(
         self,
@@ -181,7 +181,7 @@ class Karpenter:
         )
 
     @property
-    def heeds_nodes(self) -> bool:
+    def watches_nodes(self) -> bool:
         """Whether to watch nodes. A replaced node is drained as soon as its replacement joins."""
         return bool(self._loop.replacing)
 
