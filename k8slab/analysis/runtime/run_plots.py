@@ -62,7 +62,7 @@ def pending(run: Run, ax: Axes | None = None) -> Axes:
         ax.step(
             positive_s,
             share,
-            where="post",
+            where="pre",
             color=style.ACCENT,
             linewidth=1.7,
             marker="o" if len(positive_s) == 1 else "",

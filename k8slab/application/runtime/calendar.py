@@ -132,7 +132,8 @@ class Calendar:
 
     Controllers allow fast-forwarding by declaring the events that they watch:
 
-    - `watches_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding requires
+    - `watches_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding
+    requires
       this of every controller that the fast-forwarder does not cover.
     - `watches_pending = True`: unschedulable pods wake it.
     - `watches_pods_on`: bindings and completions on these nodes wake it.

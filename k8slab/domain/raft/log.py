@@ -34,7 +34,8 @@ def payload_size(data: Any) -> int:
     if isinstance(data, str):
         return len(data.encode())
     if isinstance(data, MembershipChange):
-        return 6 * len(data.changes) + 2 * (data.transition != "auto")
+        # The transition takes 2 bytes, except in the empty change that leaves a joint configuration.
+        return 6 * len(data.changes) + 2 * bool(data.changes or data.transition != "auto")
     return 0
 
 

@@ -30,6 +30,7 @@ from k8slab.experiments.scheduling.placement import (
 )
 from k8slab.experiments.scheduling.placement_metrics import measured_row
 from k8slab.experiments.threads import Checkpoint, run_in_threads
+from k8slab.limits import WORKERS
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
@@ -222,6 +223,7 @@ def what_if(
     )  # fmt: skip
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
+    WORKERS.check(workers or 1, "workers")
     done: dict[str, _VariantResult] = {}
     try:
         with progress_bar("what if", len(plan.cases), show=progress is not False) as bar:

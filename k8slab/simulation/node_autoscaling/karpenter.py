@@ -30,6 +30,7 @@ from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import NODES
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor, pods_of_kind
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
@@ -186,6 +187,8 @@ class NodePool:
         if self.termination_grace_period is not None:
             duration_ns(self.termination_grace_period, f"{self}: termination_grace_period")
         for name, count in self.initial.items():
+            if is_integer(count):
+                NODES.check(count, f"{self}: initial, {name}")
             expect_integer(count, f"{self}: initial, {name}", 0, MAX_GROUP_SIZE)
         expect_list(self.instance_types, f"{self}: instance_types", "InstanceTypes or their names", InstanceType | str)
         expect_list(self.zones, f"{self}: zones", "zone names", str)

@@ -158,7 +158,8 @@ class Maker:
         containers = [self.container(f"c{i}") for i in range(self.pick(1, 1, 2, 3))]
         labels = self.labels()
         spec: Json = {"containers": containers}
-        metadata: Json = {"name": name, "namespace": self.namespace(), "labels": labels}
+        # The uid marks the pod as stored, as a scheduler sees it, so that no API server defaults apply.
+        metadata: Json = {"name": name, "namespace": self.namespace(), "labels": labels, "uid": f"uid-{name}"}
         if self.has("amounts"):
             spec |= self.pod_amounts()
         if self.has("taints") and self.chance(60):
