@@ -15,6 +15,7 @@ from math import fsum
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab._aliases import alias_of
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.health.monitor import HealthMonitor
 from k8slab.application.health.self_healer import EVENTS_KEPT, SelfHealer
@@ -177,6 +178,10 @@ class KubernetesOrchestrator:
     ...     orchestrator.schedule_pod(pod), pod.node_id
     (True, 'node-1')
     """
+
+    fail_probes = alias_of("report_ill")
+    pass_probes = alias_of("report_well")
+    is_leader = alias_of("leads")
 
     def __init__(
         self,
@@ -534,7 +539,7 @@ class KubernetesOrchestrator:
         detector : FailureDetector, optional
             The node failure detector. The default is the lease monitor of Kubernetes.
         probes : mapping of str to Probes, optional
-            Container probes by Deployment name. Use `report_ill` to make a pod fail them.
+            Container probes by Deployment name. Use `fail_probes` to make a pod fail them.
         move_after : int, optional
             Reschedule a pod after this many restarts on one node. The default is never.
 
@@ -594,7 +599,7 @@ class KubernetesOrchestrator:
             return self._admitted_pods.admission.quotas(namespace)
 
     def report_ill(self, pod_id: str) -> None:
-        """Make a pod fail all its probes until it restarts or `report_well` is called.
+        """Make a pod fail all its probes until it restarts or `pass_probes` is called.
 
         Parameters
         ----------

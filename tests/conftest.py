@@ -74,5 +74,6 @@ def _no_pictures_left() -> Iterator[None]:
 def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """The report without its pictures, which take seconds: for tests of something else."""
     monkeypatch.setattr(
-        "k8slab.analysis.scheduling.report_figures.picture", lambda draw, height, alt, title="": {"alt": alt, "src": ""}
+        "k8slab.analysis.scheduling.report_figures.embed_plot",
+        lambda draw, height, alt, title="": {"alt": alt, "src": ""},
     )

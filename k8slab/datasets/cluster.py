@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of, keyword_alias
 from k8slab.datasets import _parts
 from k8slab.datasets.tables import headings
 from k8slab.datasets.tables.frames import cluster_frame, read_cluster
@@ -61,7 +62,7 @@ class Cluster:
     labels : mapping of str to Codes[str]
         One column per label key, with code -1 for nodes that lack it. The zone is the label `k8slab.datasets.ZONE`.
         Without a kubernetes.io/hostname column, the hostname is the node name.
-    foreign : int64[R, N]
+    unattributed : int64[R, N]
         Usage that is not attributed to a known pod.
     bound : Workload or None
         The pods that already run on the nodes.
@@ -106,6 +107,8 @@ class Cluster:
     arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
     notices: tuple[Notice, ...] = ()
 
+    unattributed = alias_of("foreign")
+
     def __post_init__(self) -> None:
         set_field = object.__setattr__
         set_field(self, "allocatable", _parts.read_only(self.allocatable, np.int64))
@@ -128,6 +131,7 @@ class Cluster:
         assert self.bound is None or self.bound.schema == self.schema, f"{self.bound.schema} != {self.schema}"
 
     @classmethod
+    @keyword_alias("unattributed", "foreign")
     def of(
         cls,
         names: Names | Iterable[str],
@@ -163,7 +167,7 @@ class Cluster:
             The taints of each node; none by default.
         labels : mapping of str to Codes[str], optional
             One column per label key; none by default.
-        foreign : array-like of int, shape (R, N), optional
+        unattributed : array-like of int, shape (R, N), optional
             Usage that is not attributed to a pod; 0 by default.
         bound : Workload, optional
             The pods that already run on the nodes, with the same schema.

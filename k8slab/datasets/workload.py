@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of, keyword_alias
 from k8slab.datasets import _parts
 from k8slab.datasets.tables import headings
 from k8slab.datasets.tables.files import read_table, save_table
@@ -60,7 +61,7 @@ class Workload:
         One column per label key, with code -1 for pods that lack it.
     specs : Codes[PodSpec]
         The other scheduling constraints, such as affinity and spread; code -1 for none.
-    leaving : int8[P]
+    terminating : int8[P]
         Whether each pod is terminating: 0 for no, 1 after deletion and 2 after preemption.
     started_ns : int64[P]
         The start times in nanoseconds since the Unix epoch; the largest int64 if a pod has not started.
@@ -98,6 +99,8 @@ class Workload:
     notices: tuple[Notice, ...] = ()
     current_nodes: Codes[str] | None = None
 
+    terminating = alias_of("leaving")
+
     def __post_init__(self) -> None:
         set_field = object.__setattr__
         set_field(self, "requests", _parts.read_only(self.requests, np.int64))
@@ -134,6 +137,7 @@ class Workload:
             raise InputError(f"pod {self.names[pod]!r}: {name} is {times[pod]:,}; expected 0 or more")
 
     @classmethod
+    @keyword_alias("terminating", "leaving")
     def of(
         cls,
         names: Names | Iterable[str],
@@ -173,7 +177,7 @@ class Workload:
             One column per label key; none by default.
         specs : Codes[PodSpec], optional
             The other scheduling constraints; none by default.
-        leaving : array-like of int, shape (P,), optional
+        terminating : array-like of int, shape (P,), optional
             The termination codes; see `Workload`. By default no pod is terminating.
         started_ns : array-like of int, shape (P,), optional
             The start times in nanoseconds since the Unix epoch. By default no pod has started.
@@ -280,7 +284,7 @@ class Workload:
             - `ephemeral_storage_bytes`, and extended resources such as "nvidia.com/gpu".
             - `namespace`, `priority` and `label:KEY`.
             - `tolerations`, such as "key=value:Effect,other:Effect".
-            - `spec`, `leaving`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
+            - `spec`, `terminating`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
         source : str, default "a frame"
             A description of the data, for error messages and manifests.
 

@@ -68,9 +68,9 @@ def reject_field(path: str, value: object, expected: str) -> Never:
 def parse_selector(value: object, path: str) -> Selector | None:
     """Parse a label selector into its matchLabels, sorted by key, then its matchExpressions. None stays None.
 
-    >>> selector_of({"matchLabels": {"app": "web"}}, "spec.selector")
+    >>> parse_selector({"matchLabels": {"app": "web"}}, "spec.selector")
     (Requirement(key='app', operator='In', values=('web',)),)
-    >>> selector_of({}, "spec.selector")
+    >>> parse_selector({}, "spec.selector")
     ()
     """
     if value is None:
@@ -84,7 +84,7 @@ def parse_selector(value: object, path: str) -> Selector | None:
 def parse_match_labels(value: object, path: str) -> Selector:
     """Parse matchLabels, or a Service's or ReplicationController's selector, into requirements sorted by key.
 
-    >>> equality_of({"tier": "db", "app": "web"}, "spec.selector")[0].key
+    >>> parse_match_labels({"tier": "db", "app": "web"}, "spec.selector")[0].key
     'app'
     """
     labels = expect_mapping(value, path)
@@ -113,7 +113,7 @@ def parse_preferred_node_terms(value: object, path: str, *, strict: bool = False
 def parse_node_term(value: object, path: str, *, strict: bool = False) -> NodeTerm:
     """Parse one node selector term, keeping the order of its requirements.
 
-    >>> node_term_of({"matchExpressions": [{"key": "gpu", "operator": "Exists"}]}, "terms[0]")
+    >>> parse_node_term({"matchExpressions": [{"key": "gpu", "operator": "Exists"}]}, "terms[0]")
     NodeTerm(expressions=(Requirement(key='gpu', operator='Exists', values=()),), fields=())
     """
     term = expect_mapping(value, path)

@@ -186,7 +186,7 @@ def allocate_best_fit(free: Ints, capacity: Ints, request: int) -> Ints | None:
     A share goes to the fullest device that can hold it, and whole devices are the first idle ones. Ties go to the
     lowest index.
 
-    >>> fullest(np.array([1000, 400, 600]), np.array([1000] * 3), 500).tolist()
+    >>> allocate_best_fit(np.array([1000, 400, 600]), np.array([1000] * 3), 500).tolist()
     [0, 0, 500]
     """
     taken = np.zeros_like(free)

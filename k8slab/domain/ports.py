@@ -324,7 +324,7 @@ class SchedulingQueuePort(Protocol):
 
     A popped pod is in flight until exactly one of `done`, `requeue_unschedulable` or `requeue_error` is called for it.
     Calling one of these for a pod that is not in flight, or adding a pod twice, raises StateConflict. The scheduler
-    forwards cluster events with `move_on`, because they may make pending pods schedulable.
+    forwards cluster events with `handle_event`, because they may make pending pods schedulable.
     """
 
     def heed(self, hints: Hints) -> None:
@@ -524,10 +524,11 @@ class HealthSourcePort(Protocol):
 
 
 # The event types of the state journal, one per kind of mutation. A type's code is its index.
-VERBS: Final = (
+EVENT_TYPES: Final = (
     "NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_ADDED", "BOUND", "UNBOUND", "PHASE", "FINISHED",
     "POD_REMOVED", "POD_UPDATED", "NOMINATED", "LEAVING", "READY", "RESTARTED",
 )  # fmt: skip
+VERBS: Final = EVENT_TYPES  # released name
 # These events change neither the node of a pod nor the resources that it holds.
 OF_CONTAINERS: Final = frozenset(("READY", "RESTARTED"))
 
@@ -540,7 +541,7 @@ class Change(NamedTuple):
     time_ns : int
         The time of the mutation, in nanoseconds.
     verb : str
-        The event type, one of `VERBS`.
+        The event type, one of `EVENT_TYPES`.
     pod_rows : int64[n]
         The affected pods; -1 if the event has no pod.
     node_rows : int64[n]
@@ -565,7 +566,7 @@ class Record(NamedTuple):
     Attributes
     ----------
     verb : int8[K]
-        The event types, as indices into `VERBS`.
+        The event types, as indices into `EVENT_TYPES`.
     pod : int64[K]
         The pod rows; -1 if the event has no pod.
     node : int64[K]

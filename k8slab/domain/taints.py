@@ -19,7 +19,7 @@ def parse_taint(text: str) -> Taint:
     The part after the last colon is an effect only if Kubernetes defines it. A malformed taint therefore repels pods
     instead of being ignored.
 
-    >>> taint_of("gpu=a100:NoExecute"), taint_of("gpu")
+    >>> parse_taint("gpu=a100:NoExecute"), parse_taint("gpu")
     (Taint(key='gpu', value='a100', effect='NoExecute'), Taint(key='gpu', value='', effect='NoSchedule'))
     """
     pair, effect = _split_effect(text)
@@ -32,11 +32,11 @@ def parse_toleration(text: str) -> Toleration:
 
     "key:NoExecute@30" tolerates the taint for 30 seconds.
 
-    >>> toleration_of("gpu").tolerates(taint_of("gpu=a100:NoExecute"))
+    >>> parse_toleration("gpu").tolerates(parse_taint("gpu=a100:NoExecute"))
     True
-    >>> toleration_of("gpu=v100").tolerates(taint_of("gpu=a100"))
+    >>> parse_toleration("gpu=v100").tolerates(parse_taint("gpu=a100"))
     False
-    >>> toleration_of("gpu:NoExecute@30").seconds
+    >>> parse_toleration("gpu:NoExecute@30").seconds
     30
     """
     timed, _, seconds = text.rpartition("@")

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from k8slab._aliases import alias_of
 from k8slab.domain.raft import ConnectionPort, Envelope, NetworkPort
 from k8slab.domain.raft.errors import ForeignMessage, MemberStopped
 from k8slab.errors import InputError
@@ -61,6 +62,9 @@ class LocalNetwork(NetworkPort):
     >>> network.send(Envelope("k8slab", Message("heartbeat", "a", "b", 2))); [item.message.term for item in heard]
     [1]
     """
+
+    partition = alias_of("cut")
+    is_connected = alias_of("has")
 
     def __init__(self, *, loss: float = 0.0, seed: int = 0) -> None:
         if not 0.0 <= loss <= 1.0:

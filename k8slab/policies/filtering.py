@@ -9,9 +9,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Mask
-from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Refusal, call_optional
+from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Rejection, call_optional
 
-Rejections = tuple[tuple[int, Refusal], ...]
+Rejections = tuple[tuple[int, Rejection], ...]
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,7 +40,7 @@ class FilterResult:
     """The result of all filters on all nodes.
 
     prefilter   : the PreFilter result, or None if no plugin restricted the nodes
-    rejections  : (filter index, Refusal) pairs, in reporting order
+    rejections  : (filter index, Rejection) pairs, in reporting order
     rejected_by : int8[N]  index of the first filter that rejected each node, or -1
     code        : int8[N]  0 feasible, 1 Unschedulable, 2 UnschedulableAndUnresolvable
     active      : indices of the filters that did not skip the pod
@@ -125,7 +125,7 @@ def _with_nominated(
     return (*elsewhere, *only_here)
 
 
-def _is_final(rejection: Refusal) -> bool:
+def _is_final(rejection: Rejection) -> bool:
     return bool(np.asarray(rejection.final).any())
 
 

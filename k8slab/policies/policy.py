@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from k8slab._aliases import alias_of
 from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -76,6 +77,9 @@ class Policy:
     scheduler_name: str = ""
 
     # -- profiles: see routing.RoutedPolicy ------------------------------------
+
+    evaluate_snapshot = alias_of("judge")
+    may_overcommit = alias_of("may_overfill")
 
     @property
     def profiles(self) -> tuple[Policy, ...]:
@@ -436,7 +440,7 @@ class Policy:
         return self.judge(self.snapshot(nodes, pods), pod, seed=seed, ties=ties)
 
     def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
-        """Build the view of the cluster that `judge` and `preempt` work on.
+        """Build the view of the cluster that `evaluate_snapshot` and `preempt` work on.
 
         Parameters
         ----------

@@ -9,9 +9,10 @@ from typing import Literal, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.policies.filtering import PreFilter, fit_message
-from k8slab.policies.plugins import Refusal
+from k8slab.policies.plugins import Rejection
 
 Path = Literal["tree", "groups", "scan", "stepwise"]
 
@@ -34,15 +35,15 @@ class Evaluation:
         The PreFilter result, if a plugin restricted the nodes.
     feasible : bool[N]
         The nodes that passed every filter.
-    refused_by : int8[N]
+    rejected_by : int8[N]
         The index in `filters` of the first filter that rejected each node, or -1.
-    refusals : tuple of (int, Refusal)
+    rejections : tuple of (int, Rejection)
         The rejections with their filter's index, in reporting order.
     active : tuple of int
         The indices of the filters that did not skip the pod.
     code : int8[N]
         0 for feasible, 1 for Unschedulable (preemption might help), 2 for UnschedulableAndUnresolvable.
-    took_part : bool[K]
+    scored : bool[K]
         False for the scores that skipped the pod. They contribute 0.
     raw, normalized : float64[K, N]
         The scores before and after normalization.
@@ -52,11 +53,11 @@ class Evaluation:
         The sum of weight * normalized. It is meaningful only for feasible nodes.
     chosen : int
         The row of the chosen node, or -1 if no node is feasible.
-    looked_at : bool[N], optional
+    visited : bool[N], optional
         The nodes that a sampling policy visited; the others count as infeasible. None if all were visited.
     next_start : int, default 0
         Where a sampling policy's next search starts.
-    promised : bool, default False
+    nominated : bool, default False
         Whether the pod's nominated node is feasible, and was therefore chosen regardless of the scores.
     """
 
@@ -67,7 +68,7 @@ class Evaluation:
     prefilter: PreFilter | None
     feasible: Mask
     refused_by: npt.NDArray[np.int8]
-    refusals: tuple[tuple[int, Refusal], ...]
+    refusals: tuple[tuple[int, Rejection], ...]
     active: tuple[int, ...]
     code: npt.NDArray[np.int8]
     took_part: Mask
@@ -79,6 +80,12 @@ class Evaluation:
     looked_at: Mask | None = None
     next_start: int = 0
     promised: bool = False
+
+    nominated = alias_of("promised")
+    rejected_by = alias_of("refused_by")
+    rejections = alias_of("refusals")
+    visited = alias_of("looked_at")
+    scored = alias_of("took_part")
 
     def reasons(self) -> dict[str, int]:
         """Count the rejected nodes by reason.
@@ -151,7 +158,7 @@ class Decisions:
         Where each pod's search began. None unless the policy samples nodes.
     next_start : int, default 0
         Where the next search begins.
-    given_up : tuple of int, default ()
+    lost_nominations : tuple of int, default ()
         The unschedulable pods that lost their nomination, in order.
     """
 
@@ -162,3 +169,5 @@ class Decisions:
     starts: npt.NDArray[np.int64] | None = None
     next_start: int = 0
     given_up: tuple[int, ...] = ()
+
+    lost_nominations = alias_of("given_up")

@@ -33,7 +33,7 @@ class Sampling:
 
     Examples
     --------
-    >>> [Sampling().wanted(nodes) for nodes in (99, 150, 1_000, 5_000, 10_000)]
+    >>> [Sampling().nodes_to_find(nodes) for nodes in (99, 150, 1_000, 5_000, 10_000)]
     [99, 100, 420, 500, 500]
     """
 

@@ -17,7 +17,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies.plugins import Decision, Refusal
+from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import scaled_to_100
 from k8slab.policies.source_code import code_hash
 
@@ -367,11 +367,11 @@ class UserFilter:
         """The plugin's name; by default that of the function."""
         return self.plugin.name
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return the nodes that the function rejects."""
         feasible = np.ones(len(decision.nodes), dtype=np.bool_)
         self.plugin.run(decision, feasible)
-        return [Refusal(f"refused by {self.name}", ~feasible)]
+        return [Rejection(f"refused by {self.name}", ~feasible)]
 
     def arguments(self) -> dict[str, Any]:
         """Return the declared inputs and a hash of the code, for manifests."""

@@ -8,8 +8,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
+from k8slab._aliases import alias_of
 from k8slab.domain.arrays import Ints
-from k8slab.domain.ports import VERBS
+from k8slab.domain.ports import EVENT_TYPES
 from k8slab.errors import StateConflict
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.columns import PENDING, RUNNING, SUCCEEDED
@@ -20,8 +21,8 @@ from k8slab.state.pod_mutations import PodMutations
 
 # The kernel's code for each event type that `play` supports.
 _KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
-_KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(verb, -1) for verb in VERBS], dtype=np.int8)
-_JOURNAL_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in VERBS])
+_KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(verb, -1) for verb in EVENT_TYPES], dtype=np.int8)
+_JOURNAL_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in EVENT_TYPES])
 
 
 class ClusterState(NodeMutations, PodMutations):
@@ -32,9 +33,9 @@ class ClusterState(NodeMutations, PodMutations):
     thread may write.
 
     Row numbers are stable until `compact` is called. A removed node or pod keeps its row, with `node_alive` or
-    `pod_alive` set to False. A node's `requested` is the sum of its bound pods' requests and `foreign`, the usage that
-    is not attributed to a pod. For shared devices such as GPUs, the state also records which devices each pod holds;
-    see `k8slab.domain.devices`.
+    `pod_alive` set to False. A node's `requested` is the sum of its bound pods' requests and `unattributed`, the usage
+    that is not attributed to a pod. For shared devices such as GPUs, the state also records which devices each pod
+    holds; see `k8slab.domain.devices`.
 
     In array shapes, R is the number of resources, N of node rows, P of pod rows, and D of devices per node.
 
@@ -64,6 +65,13 @@ class ClusterState(NodeMutations, PodMutations):
     [500, 536870912, 1]
     """
 
+    unattributed = alias_of("foreign")
+    set_unattributed = alias_of("set_foreign")
+    pod_terminating = alias_of("pod_leaving")
+    set_terminating = alias_of("set_leaving")
+    arrived_since = alias_of("came_since")
+    apply_events = alias_of("play")
+
     def play(
         self,
         at_ns: Ints,
@@ -84,7 +92,7 @@ class ClusterState(NodeMutations, PodMutations):
         at_ns : int64[K]
             The time of each event in nanoseconds, sorted.
         verbs : int8[K]
-            The type of each event: the index in `VERBS` of POD_ADDED, BOUND, FINISHED or NODE_ADDED.
+            The type of each event: the index in `EVENT_TYPES` of POD_ADDED, BOUND, FINISHED or NODE_ADDED.
         pod_rows : int64[K]
             The pod of each event; -1 for NODE_ADDED.
         node_rows : int64[K]
@@ -100,7 +108,9 @@ class ClusterState(NodeMutations, PodMutations):
         with self.lock:
             kinds, entry_starts = _KERNEL_CODE_BY_EVENT.take(verbs), np.empty(len(verbs), dtype=np.int64)
             entries = kernels.pod_events.find_runs(at_ns, kinds, entry_starts)
-            assert entries >= 0, f"unsorted times, or an unsupported event type in {sorted({VERBS[v] for v in verbs})}"
+            assert entries >= 0, (
+                f"unsorted times, or an unsupported event type in {sorted({EVENT_TYPES[v] for v in verbs})}"
+            )
             columns = kernels.pod_events.StateArrays(
                 self._allocatable.buffer, self._requested.buffer, self.node_alive, self.pod_request, self.pod_alive,
                 self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
@@ -111,7 +121,7 @@ class ClusterState(NodeMutations, PodMutations):
             )
             if invalid >= 0:
                 raise StateConflict(
-                    f"cannot play {VERBS[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row "
+                    f"cannot play {EVENT_TYPES[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row "
                     f"{node_rows[invalid]} at "
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"

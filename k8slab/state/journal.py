@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import keyword_alias
 from k8slab.domain.arrays import Ints
-from k8slab.domain.ports import VERBS, Change, Record
+from k8slab.domain.ports import EVENT_TYPES, Change, Record
 from k8slab.errors import StateConflict
 
 if TYPE_CHECKING:
     import pandas as pd
 
 _MAX_CACHED_CHANGES: Final = 256
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
 Rows = int | Ints
 _FIELDS: Final = (("time_ns", np.int64), ("verb", np.int8), ("pod_row", np.int64), ("node_row", np.int64),
                   ("value", np.int64))  # fmt: skip
@@ -29,7 +30,7 @@ class Journal:
     Each mutation is one entry, and has one row of 33 bytes for each pod or node that it affects. The columns are::
 
         time_ns  : int64  the time of the mutation, by the state's clock
-        verb     : int8   the event type, as an index into VERBS
+        verb     : int8   the event type, as an index into EVENT_TYPES
         pod_row  : int64  the pod, or -1
         node_row : int64  the node, or -1
         value    : int64  NODE_STATE, PHASE, FINISHED, LEAVING: the new code. READY, RESTARTED: a time.
@@ -65,6 +66,7 @@ class Journal:
     def __len__(self) -> int:
         return self._length
 
+    @keyword_alias("event_type", "verb")
     def append(self, time_ns: int, verb: str, pod_rows: Rows = -1, node_rows: Rows = -1, value: Rows = 0) -> None:
         """Record one mutation of one or many rows.
 
@@ -72,8 +74,8 @@ class Journal:
         ----------
         time_ns : int
             The time of the mutation in nanoseconds.
-        verb : str
-            The event type, one of `VERBS`.
+        event_type : str
+            The event type, one of `EVENT_TYPES`.
         pod_rows, node_rows : int or int64[n], default -1
             The affected pods and nodes; -1 for none.
         value : int or int64[n], default 0
@@ -98,7 +100,7 @@ class Journal:
         at_ns : int64[K]
             The time of each row in nanoseconds.
         verbs : int8[K]
-            The event type of each row, as an index into `VERBS`.
+            The event type of each row, as an index into `EVENT_TYPES`.
         pod_rows, node_rows : int or int64[K]
             The affected pods and nodes; -1 for none.
         value : int or int64[K]
@@ -166,7 +168,7 @@ class Journal:
         edges = [*self._first[self._position(since) :], self._length]
         time_ns, event_types, pod, node, value = self._data
         return [
-            self._change(VERBS[event_types.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
+            self._change(EVENT_TYPES[event_types.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
             for k, stop in pairwise(edges)
         ]
 
@@ -210,13 +212,14 @@ class Journal:
         rows = slice(start, self._length)
         return Record(event_types[rows], pod[rows], node[rows], at_ns[rows])
 
+    @keyword_alias("event_type", "verb")
     def pods_of(self, verb: str, since: int) -> Ints:
         """Return the pods of one event type, from a journal row onward.
 
         Parameters
         ----------
-        verb : str
-            The event type, one of `VERBS`.
+        event_type : str
+            The event type, one of `EVENT_TYPES`.
         since : int
             The number of journal rows, not entries, to skip.
 
@@ -228,13 +231,14 @@ class Journal:
         _, event_types, pods, _, _ = self._data
         return np.asarray(pods[since : self._length][event_types[since : self._length] == _EVENT_CODES[verb]])
 
+    @keyword_alias("event_type", "verb")
     def pods_at(self, verb: str, from_ns: int) -> Ints:
         """Return the pods of one event type, from a time onward.
 
         Parameters
         ----------
-        verb : str
-            The event type, one of `VERBS`.
+        event_type : str
+            The event type, one of `EVENT_TYPES`.
         from_ns : int
             The earliest time to include, in nanoseconds.
 
@@ -268,5 +272,5 @@ class Journal:
         import pandas as pd
 
         columns = self.columns()
-        columns["verb"] = np.array(VERBS, dtype=object)[columns["verb"]]
+        columns["verb"] = np.array(EVENT_TYPES, dtype=object)[columns["verb"]]
         return pd.DataFrame(columns)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import keyword_alias
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, Taints
 from k8slab.domain.models import NODE_STATES
@@ -20,6 +21,7 @@ from k8slab.units import counted
 class NodeMutations(StateQueries):
     """Methods that add, update and remove nodes."""
 
+    @keyword_alias("unattributed", "foreign")
     def add_nodes(
         self,
         names: Names | Iterable[str],
@@ -46,7 +48,7 @@ class NodeMutations(StateQueries):
             The taints of each node. By default none.
         labels : mapping of str to Codes, optional
             One column per label key. By default none.
-        foreign : int64[R, n], optional
+        unattributed : int64[R, n], optional
             The usage that is not attributed to a pod. By default 0.
         images : Codes, optional
             The container images on each node. By default none.

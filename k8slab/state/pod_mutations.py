@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import keyword_alias
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names, Tolerations
@@ -21,6 +22,7 @@ from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengt
 class PodMutations(ResourceAccounting):
     """Methods that move pods through their lifecycle."""
 
+    @keyword_alias("terminating", "leaving")
     def add_pods(
         self,
         names: Names | Iterable[str],
@@ -55,7 +57,7 @@ class PodMutations(ResourceAccounting):
             One column per label key. By default none.
         specs : Codes, optional
             The `PodSpec` of each pod: its placement constraints and preferences. By default none.
-        leaving : int or int8[n], default 0
+        terminating : int or int8[n], default 0
             Whether and why each pod is terminating, as an index into `LEAVING`.
         started_ns : int or int64[n], default NOT_STARTED
             The observed start time of each pod, in nanoseconds.

@@ -33,7 +33,7 @@ REPRODUCE = ("reproduce", "fgd", "-p", "05-BestFit", "--seed", "42")
 def project(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    monkeypatch.setattr("k8slab.analysis.runtime.report.picture", lambda *_: {"alt": "", "src": "x" * 100_000})
+    monkeypatch.setattr("k8slab.analysis.runtime.report.embed_plot", lambda *_: {"alt": "", "src": "x" * 100_000})
     Path("s.toml").write_text(SCENARIO)
     Path("nodes.csv").write_text("node,cpu,memory\n节点,4,8Gi\n", encoding="utf-8")
     Path("pods.csv").write_text("pod,cpu,memory,arrival_ns,duration_ns\n=1+1,1,1Gi,0,60000000000\n")

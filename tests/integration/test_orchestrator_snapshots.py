@@ -189,7 +189,7 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
         live._health.restarts: {"_backoff", "_policy_of", "_move_after", "_move", "_restarted"},
     }
     for thing, own in others.items():
-        assert vars(thing).keys() - set(thing.MEMORY) - given - set(getattr(thing, "VERBS", ())) == own
+        assert vars(thing).keys() - set(thing.MEMORY) - given - set(getattr(thing, "EVENT_TYPES", ())) == own
     parts = leader._intents._take_snapshot()["parts"]
     assert parts["state"].keys() == vars(leader.pods.state).keys() - {"_clock", "_intents", "lock", "schema"}
     assert parts["records"].keys() == {"pods", "nodes", "claims", "stranded"}

@@ -20,6 +20,7 @@ from tests.support.paths import ROOT
 
 # Layer -> the layers that it may import. Every layer may import errors and units.
 LAYERS: dict[str, set[str]] = {
+    "_aliases": set(),
     "_compat": set(),
     "_lazy": {"_compat"},
     "errors": set(),
@@ -42,7 +43,7 @@ LAYERS["simulation"] = {*LAYERS["facade"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
 EVERYTHING = {"cli", "raft", "__init__", "__main__"}
-FREE_FOR_ALL = {"_compat", "_lazy", "validation", "errors", "extras", "units", "limits", "files"}
+FREE_FOR_ALL = {"_aliases", "_compat", "_lazy", "validation", "errors", "extras", "units", "limits", "files"}
 # A plot knows the result that it draws: when called, or for the type checker.
 WHEN_CALLED = {("simulation", "analysis")}
 FOR_TYPES = {("analysis", "experiments")}

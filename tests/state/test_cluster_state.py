@@ -17,7 +17,7 @@ from k8slab.domain.columns import NEVER, Codes, Names, Taint, Toleration
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity, StateConflict
-from k8slab.state import VERBS, ClusterState, Journal
+from k8slab.state import EVENT_TYPES, ClusterState, Journal
 from k8slab.state.tables import Column, NameTable
 from tests.support.strategies import examples
 
@@ -447,13 +447,13 @@ def test_the_journal_tells_every_verb_in_order():
         ("POD_REMOVED", 2, -1, 0), ("POD_REMOVED", 1, -1, 0),
         ("NODE_REMOVED", -1, 1, 0),
     ]  # fmt: skip
-    assert set(frame["verb"]) == set(VERBS)
+    assert set(frame["verb"]) == set(EVENT_TYPES)
     assert frame["time_ns"].is_monotonic_increasing
     assert frame["time_ns"].nunique() == 15, "one time a verb, whatever its batch"
     assert len(state.journal) == len(frame) == 20
     verb, pod, node, at_ns = state.record(state.version - 2)
     assert at_ns.tolist() == frame["time_ns"].tolist()[-3:]
-    assert [(VERBS[code], *rows) for code, *rows in zip(verb, pod, node, strict=True)] == [
+    assert [(EVENT_TYPES[code], *rows) for code, *rows in zip(verb, pod, node, strict=True)] == [
         ("POD_REMOVED", 2, -1), ("POD_REMOVED", 1, -1), ("NODE_REMOVED", -1, 1),
     ]  # fmt: skip
     assert not len(state.record(state.version).verb)
@@ -520,7 +520,7 @@ def replayed(journal: Journal, nodes: int, pods: int) -> tuple[list[int], list[b
     where, pod_there, node_there = [-1] * pods, [False] * pods, [False] * nodes
     columns = journal.columns()
     for verb, pod, node in zip(*(columns[name].tolist() for name in ("verb", "pod_row", "node_row")), strict=True):
-        match VERBS[verb]:
+        match EVENT_TYPES[verb]:
             case "NODE_ADDED" | "NODE_REMOVED" as told:
                 node_there[node] = told == "NODE_ADDED"
             case "POD_ADDED":

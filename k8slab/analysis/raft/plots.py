@@ -370,8 +370,8 @@ def distribution_plot(
     times: Mapping[str, Times],
     published: Mapping[str, pd.DataFrame] | None = None,
     *,
-    title: str = "Leader election time",
-    x: str = "Time without a leader (ms)",
+    title: str = "How long the cluster has no leader",
+    x: str = "time without a leader (ms)",
     note: str = "",
     ax: Axes | None = None,
 ) -> Axes:
@@ -383,7 +383,7 @@ def distribution_plot(
         One series per legend label. Infinite values count toward the total but are not drawn.
     published : mapping of str to pandas.DataFrame, optional
         Reference curves from `published_curve`, with the same keys as `times`. They are drawn as markers.
-    title : str, default "Leader election time"
+    title : str, default "How long the cluster has no leader"
         The plot title.
     x : str, default "Time without a leader (ms)"
         The x-axis label.

@@ -9,7 +9,7 @@ import pandas as pd
 
 from k8slab.analysis.frames import texts
 from k8slab.domain.instants import SECOND_NS
-from k8slab.state import VERBS
+from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import History
@@ -53,7 +53,7 @@ def _replacements(world: World, pods: Any, times: Any) -> tuple[np.ndarray, np.n
     """Return two int64[n] arrays: the replacement pod and its node, or -1 if there is none yet."""
     state = world.state
     journal = state.journal.columns()
-    added, bound = (journal["verb"] == VERBS.index(verb) for verb in ("POD_ADDED", "BOUND"))
+    added, bound = (journal["verb"] == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND"))
     bindings: dict[int, list[tuple[int, int]]] = {}
     columns = (journal[name][bound] for name in ("time_ns", "pod_row", "node_row"))
     for at, pod, node in zip(*columns, strict=True):

@@ -61,7 +61,7 @@ def format_metric(value: float, unit: str) -> str:
 def metric_label(metric: str) -> str:
     """Return the display label of a run metric.
 
-    >>> [named(metric) for metric in ("pending_p95", "cpu_used_mean", "pods_evicted")]
+    >>> [metric_label(metric) for metric in ("pending_p95", "cpu_used_mean", "pods_evicted")]
     ['p95 wait time', 'mean CPU used', 'pods evicted']
     """
     if metric in _LABELS:

@@ -37,7 +37,7 @@ class NodeDrainer:
         """Replicate the drains, so that any leader continues those that another member began."""
         self.rows.join(intents)
         replicate(self.budgets, "budgets", intents, memory=DisruptionBudgets.MEMORY)
-        replicate(self.evictor, "evictor", intents, verbs=Evictor.VERBS, memory=Evictor.MEMORY)
+        replicate(self.evictor, "evictor", intents, verbs=Evictor.EVENT_TYPES, memory=Evictor.MEMORY)
 
     def begin(self, node_id: str, reason: str, now_ns: int) -> None:
         """Cordon the node and request its pods' eviction now. Raises UnknownName if it does not exist."""

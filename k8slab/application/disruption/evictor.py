@@ -62,7 +62,7 @@ class Evictor:
     watches_pods = False
     watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
-    VERBS: Final = (
+    EVENT_TYPES: Final = (
         "cordon", "delete", "drain", "evict", "forget", "lose", "preempt", "regain", "run_once", "take_over",
         "uncordon",
     )  # fmt: skip

@@ -122,10 +122,10 @@ class LiveHealth:
         """Replicate the controllers. Heartbeats and failure reports stay local to the member that polls."""
         replicate(self, "containers", intents, verbs=("exited",), memory=())
         replicate(self.restarts, "restarts", intents, memory=PodRestarts.MEMORY)
-        replicate(self.prober, "prober", intents, verbs=PodProber.VERBS, memory=PodProber.MEMORY)
+        replicate(self.prober, "prober", intents, verbs=PodProber.EVENT_TYPES, memory=PodProber.MEMORY)
         monitor, lifecycle = NodeHealthMonitor, NodeLifecycleController
-        replicate(self._monitor, "node-health", intents, verbs=monitor.VERBS, memory=monitor.MEMORY)
-        replicate(self._lifecycle, "node-lifecycle", intents, verbs=lifecycle.VERBS, memory=lifecycle.MEMORY)
+        replicate(self._monitor, "node-health", intents, verbs=monitor.EVENT_TYPES, memory=monitor.MEMORY)
+        replicate(self._lifecycle, "node-lifecycle", intents, verbs=lifecycle.EVENT_TYPES, memory=lifecycle.MEMORY)
 
     def exited(self, rows: Ints, reason: str, now_ns: int) -> None:
         """Handle the exit of these pods' containers."""

@@ -38,7 +38,7 @@ class NodeHealthMonitor:
     watches_pods = False
     watches_nodes = False
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
-    VERBS: Final = ("judge",)
+    EVENT_TYPES: Final = ("judge",)
     MEMORY: Final = ("_saved_readiness", "_since")
 
     def __init__(

@@ -31,7 +31,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
 )
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.ports import VERBS, ClusterStatePort, EventSinkPort, Record
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, Record
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
@@ -45,7 +45,7 @@ UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
 _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (
-    VERBS.index(verb) for verb in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
+    EVENT_TYPES.index(verb) for verb in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
 )
 
 
@@ -68,7 +68,7 @@ class NodeLifecycleController:
     watches_pods = False
     watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
-    VERBS: Final = ("changed", "run_once")
+    EVENT_TYPES: Final = ("changed", "run_once")
     MEMORY: Final = (
         "_changed", "_counts_in_zone", "_due", "_evicting", "_sequence", "_pass_ns", "_queues", "_seen", "_states",
         "_timers", "_evicted_ns", "_initial", "_unhealthy_rows", "_zone_of", "_zones",

@@ -57,7 +57,7 @@ class PodProber:
     watches_pods = False
     watches_nodes = False
     # Replicated methods, and the attributes that Raft snapshots include.
-    VERBS: Final = ("fall_ill", "get_well", "run_once")
+    EVENT_TYPES: Final = ("fall_ill", "get_well", "run_once")
     MEMORY: Final = ("_due", "_unhealthy", "_sequence", "_plan")
 
     def __init__(

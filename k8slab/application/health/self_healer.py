@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
+from k8slab._aliases import alias_of, keyword_alias
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.disruption.evictor import GRACE_NS
@@ -47,6 +48,8 @@ class SelfHealer:
         The drain service, which other components may share. None unless both repositories use one `ClusterState`.
     """
 
+    is_draining = alias_of("drain_lasts")
+
     def __init__(
         self,
         pod_repo: PodRepositoryPort,
@@ -65,12 +68,13 @@ class SelfHealer:
         self._events: deque[SelfHealingEvent] = deque(maxlen=EVENTS_KEPT)
         self._recorded = 0
 
+    @keyword_alias("commands", "intents")
     def join(self, intents: IntentPort) -> None:
         """Replicate the healer, so that all members apply the same actions and record the same events.
 
         Parameters
         ----------
-        intents : IntentPort
+        commands : IntentPort
             The replicated command log.
         """
         intents.register("heal_failed_pod", self.heal_failed_pod)

@@ -22,18 +22,18 @@ from k8slab.application.node_autoscaling.running_pods import DrainClassifier, Dr
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.ports import OF_CONTAINERS, VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort, Record
 from k8slab.policies.trial_placement import without_pods
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import SnapshotArrays
     from k8slab.kernels.node_autoscaling.scale_down import ScaleDownNodes
 
-_NODE_ADDED, _POD_UPDATED = map(VERBS.index, ("NODE_ADDED", "POD_UPDATED"))
-_CONTAINER_EVENTS: Final = frozenset(map(VERBS.index, OF_CONTAINERS))
+_NODE_ADDED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_ADDED", "POD_UPDATED"))
+_CONTAINER_EVENTS: Final = frozenset(map(EVENT_TYPES.index, OF_CONTAINERS))
 # These events require a node to be read again. For all others, its free capacity follows from pod requests.
 _REREAD_EVENTS: Final = frozenset(
-    map(VERBS.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
+    map(EVENT_TYPES.index, ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED", "POD_UPDATED"))
 )
 
 

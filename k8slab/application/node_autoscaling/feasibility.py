@@ -20,7 +20,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, is_static
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
@@ -30,7 +30,7 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 
 _READY = NODE_STATES.index(NodeState.READY)
-_NODE_UPDATED, _POD_UPDATED = map(VERBS.index, ("NODE_UPDATED", "POD_UPDATED"))
+_NODE_UPDATED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_UPDATED", "POD_UPDATED"))
 
 
 class FeasibilityCache:

@@ -14,13 +14,13 @@ import numpy as np
 from k8slab import kernels
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
-from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
-_BOUND: Final = VERBS.index("BOUND")
-_FREES: Final = np.isin(VERBS, ("UNBOUND", "FINISHED", "POD_REMOVED"))
+_BOUND: Final = EVENT_TYPES.index("BOUND")
+_FREES: Final = np.isin(EVENT_TYPES, ("UNBOUND", "FINISHED", "POD_REMOVED"))
 
 
 class PodsByNode:

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes, PodColumns, with_room
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 
 DrainStatuses = npt.NDArray[np.int8]
 
@@ -131,8 +131,8 @@ class RunningPods(DrainClassifier):
 
     def apply_events(self, record: Record) -> None:
         """Apply journal events."""
-        self._bound.append(record.pod[record.verb == VERBS.index("BOUND")])
-        self._any_unbound = self._any_unbound or VERBS.index("UNBOUND") in record.verb
+        self._bound.append(record.pod[record.verb == EVENT_TYPES.index("BOUND")])
+        self._any_unbound = self._any_unbound or EVENT_TYPES.index("UNBOUND") in record.verb
 
     def rows(self) -> Ints:
         """Return the rows of the bound pods in binding order."""

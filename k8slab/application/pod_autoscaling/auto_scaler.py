@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import count
 
+from k8slab._aliases import keyword_alias
 from k8slab.application.runtime.ledger import Ledger
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
@@ -61,12 +62,13 @@ class AutoScaler:
         with self._ledger.lock:
             self._configs[config.config_id] = config
 
+    @keyword_alias("commands", "intents")
     def join(self, intents: IntentPort) -> None:
         """Replicate the configurations across a Raft cluster, so that any leader can apply them.
 
         Parameters
         ----------
-        intents : IntentPort
+        commands : IntentPort
             The channel for replicated commands.
         """
         intents.register("configure_autoscaling", self.configure_autoscaling)

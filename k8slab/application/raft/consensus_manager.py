@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from copy import deepcopy
 from typing import Any, Final, TypeVar
 
+from k8slab._aliases import alias_of
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
@@ -141,6 +142,9 @@ class ConsensusManager:
     InputError
         If both `send` and `transport` are given, a peer is listed twice, or `snapshot_every` is less than 1.
     """
+
+    role_and_term = alias_of("standing")
+    tick_if_due = alias_of("pass_time")
 
     def __init__(
         self,

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from html import escape
 from typing import TYPE_CHECKING
 
+from k8slab._aliases import alias_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import TimePort
 from k8slab.domain.scheduling.queueing import Backoff, Event, Hints, PodInfo, PodQueue, QueuedPodInfo
@@ -32,7 +33,7 @@ class SchedulingQueue:
     backoff : Backoff, optional
         podInitialBackoffSeconds and podMaxBackoffSeconds, in nanoseconds. By default 1 s and 10 s.
     hints : mapping of str to tuple of Registration, optional
-        The queueing hints of each plugin. By default those that the scheduler registers with `heed`, or else
+        The queueing hints of each plugin. By default those that the scheduler registers with `register_hints`, or else
         kube-scheduler's.
     leftover_ns : int, default 5 minutes
         How long an unschedulable pod waits for an event before it is retried anyway, in nanoseconds.
@@ -55,6 +56,9 @@ class SchedulingQueue:
     >>> queue.pop().name
     'web'
     """
+
+    register_hints = alias_of("heed")
+    handle_event = alias_of("move_on")
 
     def __init__(
         self,

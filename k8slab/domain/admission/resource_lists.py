@@ -67,7 +67,7 @@ def negative(a: ResourceList) -> list[str]:
 def format_amount(amount: Amount) -> str:
     """Format an amount for a message.
 
-    >>> written(Fraction(1, 10)), written(2**30)
+    >>> format_amount(Fraction(1, 10)), format_amount(2**30)
     ('0.1', '1,073,741,824')
     """
     return f"{int(amount):,}" if amount == int(amount) else f"{float(amount):g}"

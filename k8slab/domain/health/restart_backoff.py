@@ -32,7 +32,7 @@ def should_restart(restart_policy: str, state: ContainerState, exit_code: int = 
     A running container is left alone. One that never ran, or whose state is unknown, is started. One that exited
     follows the restart policy. Raises UnknownName if the policy is not valid.
 
-    >>> restarts("OnFailure", ContainerState.EXITED, exit_code=1), restarts("Never", ContainerState.NO_HISTORY)
+    >>> should_restart("OnFailure", ContainerState.EXITED, exit_code=1), should_restart("Never", ContainerState.NO_HISTORY)
     (True, True)
     """
     if restart_policy not in RESTART_POLICIES:
@@ -47,7 +47,7 @@ def should_reschedule(restart_count: int, max_restarts: int | None) -> bool:
 
     A limit of None means never, as in Kubernetes.
 
-    >>> moves_on(2, 3), moves_on(3, 3), moves_on(99, None)
+    >>> should_reschedule(2, 3), should_reschedule(3, 3), should_reschedule(99, None)
     (False, True, False)
     """
     return max_restarts is not None and restart_count >= max_restarts

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from html import escape
 from typing import Any, Final
 
+from k8slab._aliases import alias_of
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.parallel import run_in_processes
 from k8slab.experiments.progress import progress_bar
@@ -50,10 +51,10 @@ class Soak:
         Number of leaders elected.
     operations : int
         Number of client requests checked for linearizability.
-    helped : int
+    operator_repairs : int
         Number of schedules in which a simulated operator had to install snapshots before a leader could be elected.
         This can happen because membership changes take effect only when they are applied.
-    broken : tuple of BrokenRule
+    violations : tuple of BrokenRule
         The violations, each with its seed and a minimized list of actions.
     """
 
@@ -65,6 +66,9 @@ class Soak:
     operations: int
     helped: int
     broken: tuple[BrokenRule, ...]
+
+    operator_repairs = alias_of("helped")
+    violations = alias_of("broken")
 
     @property
     def ok(self) -> bool:

@@ -293,7 +293,7 @@ def _describe_selector(selector: Selector | None) -> str:
 def _format_requirement(rule: Requirement) -> str:
     """Format a requirement in kubectl's selector syntax.
 
-    >>> _rule(Requirement("app", "In", ("web",))), _rule(Requirement("app", "NotIn", ("a", "b")))
+    >>> _format_requirement(Requirement("app", "In", ("web",))), _format_requirement(Requirement("app", "NotIn", ("a", "b")))
     ('app=web', 'app notin (a,b)')
     """
     if rule.operator in ("Exists", "DoesNotExist"):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of
 from k8slab.errors import InputError
 from k8slab.policies.plugins import SchedulingGates
 
@@ -57,9 +58,9 @@ class Explanation:
         The pods that this pod preempted, most important first.
     preemption : str, default ""
         kube-scheduler's message on why preemption could not help; "" if preemption was not attempted.
-    gone_for : str, optional
+    preempted_by : str, optional
         The pod that later preempted this pod. None if it was not preempted.
-    promised : bool, default False
+    nominated : bool, default False
         Whether the pod was placed on its nominated node, regardless of the scores of other nodes.
     """
 
@@ -76,6 +77,9 @@ class Explanation:
     gone_for: str | None = None
     promised: bool = False
     _change: Callable[[], SmallestChange] | None = None
+
+    nominated = alias_of("promised")
+    preempted_by = alias_of("gone_for")
 
     @classmethod
     def of(cls, placement: Placement, row: int, number: int) -> Explanation:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of
 from k8slab.analysis.scheduling.replay import PlacementReplay
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints
@@ -302,7 +303,7 @@ class Placement:
         For each arrival index, the position at which the node search started. None unless the policy samples nodes.
     departures : int64[P], optional
         For each workload row, the arrival index before which the pod left, or -1 if it stayed. None if all stayed.
-    given_up : tuple of int, default ()
+    lost_nominations : tuple of int, default ()
         The arrival indices of the pods that lost their nomination because they were unschedulable.
     gpu_model : {"devices", "pooled"}, default "pooled"
         How GPU requests were checked; see `schedule`.
@@ -331,6 +332,9 @@ class Placement:
     given_up: tuple[int, ...] = ()
     # Placements that were pickled without this field used the pooled model.
     gpu_model: GpuModel = "pooled"
+
+    lost_nominations = alias_of("given_up")
+    initial_node_rows = alias_of("first_rows")
 
     @cached_property
     def effective_policy(self) -> Policy:

@@ -10,11 +10,11 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.pod_spec import Selector
-from k8slab.domain.ports import VERBS, ClusterStatePort
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies.engine.compiled import group_equal_rows
 
-_POD_UPDATED = VERBS.index("POD_UPDATED")
+_POD_UPDATED = EVENT_TYPES.index("POD_UPDATED")
 # A namespace and a label selector.
 NamespacedSelector = tuple[str, Selector]
 

@@ -13,7 +13,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
 from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.pod_spec import PodTerm, Selector
-from k8slab.domain.ports import VERBS, ClusterStatePort
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.selectors import selects
 from k8slab.policies.engine.compiled import INTER_POD_FILTERS
 from k8slab.policies.engine.preemption import (
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
 
 _PREEMPTED: Final = LEAVING.index("preempted")
-_NODE_EVENTS: Final = [code for code, verb in enumerate(VERBS) if verb.startswith("NODE_")]
-_POD_UPDATED: Final = VERBS.index("POD_UPDATED")
+_NODE_EVENTS: Final = [code for code, verb in enumerate(EVENT_TYPES) if verb.startswith("NODE_")]
+_POD_UPDATED: Final = EVENT_TYPES.index("POD_UPDATED")
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.errors import UnknownName
 from k8slab.policies.plugins.base import (
@@ -15,7 +16,7 @@ from k8slab.policies.plugins.base import (
     Decision,
     Filter,
     Narrowing,
-    Refusal,
+    Rejection,
     Score,
 )
 from k8slab.policies.plugins.gpu import (
@@ -80,7 +81,7 @@ __all__ = [
     "NodeResourcesFit",
     "NodeUnschedulable",
     "PodTopologySpread",
-    "Refusal",
+    "Rejection",
     "RequestedToCapacityRatio",
     "ResourceScore",
     "SchedulingGates",
@@ -134,3 +135,7 @@ def shipped_score(name: str) -> Score:
     if name not in scores:
         raise UnknownName("score", name, scores)
     return scores[name]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._aliases import alias_of
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PodSpec
@@ -46,6 +48,8 @@ class Decision:
     nodes: NodeColumns
     rows: Rows = field(default_factory=lambda: slice(None))
     feasible: Mask = field(default_factory=lambda: np.ones(0, dtype=np.bool_))
+
+    selector_class = alias_of("kin")
 
     @classmethod
     def of(cls, nodes: NodeColumns, pods: PodColumns, pod: int) -> Decision:
@@ -190,7 +194,7 @@ class Decision:
 
 
 @dataclass(frozen=True, eq=False)
-class Refusal:
+class Rejection:
     """A filter's rejection of some nodes for one reason.
 
     Parameters
@@ -211,7 +215,8 @@ class Refusal:
 class Filter(Protocol):
     """A filter plugin, which rejects the nodes that cannot run a pod.
 
-    A filter has a `name` and a method ``refuse(decision)``, which returns one `Refusal` per reason. It may also define:
+    A filter has a `name` and a method ``refuse(decision)``, which returns one `Rejection` per reason. It may also
+    define:
 
     ``skips(decision) -> bool``
         Whether there is nothing to check for this pod. It is called once, before any node is filtered.
@@ -225,7 +230,7 @@ class Filter(Protocol):
 
     @property
     def name(self) -> str: ...
-    def refuse(self, decision: Decision) -> Sequence[Refusal]: ...
+    def refuse(self, decision: Decision) -> Sequence[Rejection]: ...
 
 
 class Score(Protocol):
@@ -286,3 +291,7 @@ def scaled_to_100(raw: Floats, feasible: Mask, *, lowest_best: bool = False) -> 
         return np.full(len(raw), 100.0) if lowest_best else raw
     scaled = np.trunc(100.0 * raw / max_score)
     return 100.0 - scaled if lowest_best else scaled
+
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_getattr(__name__)  # released names

@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import GPU_MEMORY, milli_units
 from k8slab.errors import InputError
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_integer
@@ -107,7 +107,7 @@ class GpuDevices(GpuDeviceFit):
         if milli_units(names).any():
             snapshot.devices = DeviceTable(snapshot, self)
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes with the wrong GPU model, which is unresolvable, and those without free devices.
 
         Parameters
@@ -117,11 +117,11 @@ class GpuDevices(GpuDeviceFit):
 
         Returns
         -------
-        sequence of Refusal
+        sequence of Rejection
         """
         accepted = has_accepted_model(decision.nodes, decision.pods, decision.pod)
         free = decision.snapshot.devices.fits(decision.pod, decision.rows)
-        return [Refusal(WRONG_MODEL, ~accepted, final=True), Refusal(NO_DEVICES, accepted & ~free)]
+        return [Rejection(WRONG_MODEL, ~accepted, final=True), Rejection(NO_DEVICES, accepted & ~free)]
 
 
 def _reject_memory_requests(pods: PodColumns, resource: int) -> None:

@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
 from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, device_requests, has_device_resources
 from k8slab.policies.gpu_allocation import GpuAllocation
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 WRONG_MODEL: Final = "node(s) didn't have a GPU of a model that the pod accepts"
@@ -29,9 +29,9 @@ class GpuModelFit:
         """Return whether the pod accepts every model."""
         return not _models(decision.pods, decision.pod)
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return the nodes with other models. Preemption cannot help there."""
-        return [Refusal(WRONG_MODEL, ~has_accepted_model(decision.nodes, decision.pods, decision.pod), final=True)]
+        return [Rejection(WRONG_MODEL, ~has_accepted_model(decision.nodes, decision.pods, decision.pod), final=True)]
 
 
 @dataclass(frozen=True)
@@ -57,9 +57,9 @@ class GpuDeviceFit:
         devices = decision.snapshot.devices
         return devices is None or not devices.requests_gpu(decision.pod)
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return the nodes without free devices for the pod."""
-        return [Refusal(NO_DEVICES, ~decision.snapshot.devices.fits(decision.pod, decision.rows))]
+        return [Rejection(NO_DEVICES, ~decision.snapshot.devices.fits(decision.pod, decision.rows))]
 
 
 def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:

@@ -68,7 +68,7 @@ class ImageLocality:
 def normalize_image(image: str) -> str:
     """Append ":latest" unless the image has a tag or digest, that is, a colon after the last slash.
 
-    >>> tagged("reg:5000/app"), tagged("app:v1")
+    >>> normalize_image("reg:5000/app"), normalize_image("app:v1")
     ('reg:5000/app:latest', 'app:v1')
     """
     return image if image.rfind(":") > image.rfind("/") else f"{image}:latest"

@@ -12,7 +12,7 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import PodSpec, PodTerm, Selector
 from k8slab.domain.selectors import selects
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.snapshot import DomainCounter, SchedulingSnapshot
 
 Weighted = tuple[int, PodTerm]
@@ -110,7 +110,7 @@ class InterPodAffinity:
         state = self._state_for(decision)
         return not (state.affinity or state.anti_affinity or any(item.anywhere for item in state.existing))
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject nodes by the pod's affinity, then its anti-affinity, then existing pods' anti-affinity."""
         state = self._state_for(decision)
         unmet = ~self._satisfied(decision, state)
@@ -121,9 +121,9 @@ class InterPodAffinity:
         )
         repelled = np.logical_or.reduce([decision.at(item.per_node) > 0 for item in state.existing] or [no_nodes])
         return [
-            Refusal("node(s) didn't match pod affinity rules", unmet, final=True),
-            Refusal("node(s) didn't match pod anti-affinity rules", conflicts),
-            Refusal("node(s) didn't satisfy existing pods anti-affinity rules", repelled & ~unmet & ~conflicts),
+            Rejection("node(s) didn't match pod affinity rules", unmet, final=True),
+            Rejection("node(s) didn't match pod anti-affinity rules", conflicts),
+            Rejection("node(s) didn't satisfy existing pods anti-affinity rules", repelled & ~unmet & ~conflicts),
         ]
 
     @staticmethod

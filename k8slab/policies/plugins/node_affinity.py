@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, PodSpec
 from k8slab.domain.selectors import node_term_mask, node_terms_mask
-from k8slab.policies.plugins.base import Decision, Narrowing, Refusal, scaled_to_100
+from k8slab.policies.plugins.base import Decision, Narrowing, Rejection, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 
@@ -61,14 +61,14 @@ class NodeAffinity:
             return None
         return Narrowing(tuple(sorted(remaining)), "" if remaining else "pod affinity terms conflict")
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes that fail the profile's terms, then those that fail the pod's."""
         nodes = decision.nodes
         enforced = node_terms_mask(self.added_required, nodes.labels, nodes.names)
         mismatched = enforced & ~matching_nodes(decision.spec, nodes)
         return [
-            Refusal("node(s) didn't match scheduler-enforced node affinity", ~enforced, final=True),
-            Refusal("node(s) didn't match Pod's node affinity/selector", mismatched, final=True),
+            Rejection("node(s) didn't match scheduler-enforced node affinity", ~enforced, final=True),
+            Rejection("node(s) didn't match Pod's node affinity/selector", mismatched, final=True),
         ]
 
     def passes_over(self, decision: Decision) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 
@@ -35,8 +35,8 @@ class NodePorts:
         """Return whether the result for this pod depends on other pods."""
         return bool(decision.spec.ports)
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes with a conflicting port."""
         rows = decision.snapshot.conflicting(decision.spec)
         taken = np.logical_or.reduce(decision.at(decision.snapshot.ports)[rows], axis=0)
-        return [Refusal("node(s) didn't have free ports for the requested pod ports", taken)]
+        return [Rejection("node(s) didn't have free ports for the requested pod ports", taken)]

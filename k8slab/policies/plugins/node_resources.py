@@ -27,7 +27,7 @@ from k8slab.domain.resources import (
     is_scalar,
 )
 from k8slab.errors import InputError, UnknownName
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.validation import is_integer
 
 # A score multiplies two weighted fractions of 10,000. Up to this weight, their sums are exact in float64.
@@ -263,7 +263,7 @@ class NodeResourcesFit:
         """The maximum score of the strategy."""
         return self.strategy.highest
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return one rejection per insufficient resource. A node may appear in several."""
         nodes, rejections = decision.nodes, []
         for row in self._order(decision.schema):
@@ -273,7 +273,7 @@ class NodeResourcesFit:
                 if insufficient.any():
                     reason = "Too many pods" if name == PODS else f"Insufficient {name}"
                     unresolvable = False if name == PODS else request > nodes.allocatable[row]
-                    rejections.append(Refusal(reason, insufficient, final=unresolvable))
+                    rejections.append(Rejection(reason, insufficient, final=unresolvable))
         return rejections
 
     @staticmethod

@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Taint, Taints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import PodSpec
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 # kube-scheduler does not check node health. The control plane taints unhealthy nodes instead.
@@ -35,7 +35,7 @@ class NodeUnschedulable:
 
     name: str = "NodeUnschedulable"
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes that are cordoned or not ready."""
         rejections = []
         for state, taint in TAINT_BY_STATE.items():
@@ -46,7 +46,7 @@ class NodeUnschedulable:
                 nodes &= ~_has_taint(decision.nodes.taints, taint.key)
             if nodes.any() and not any(item.tolerates(taint) for item in decision.tolerations):
                 reason = "were unschedulable" if taint is _CORDONED else f"had untolerated taint {taint}"
-                rejections.append(Refusal(f"node(s) {reason}", nodes, final=True))
+                rejections.append(Rejection(f"node(s) {reason}", nodes, final=True))
         return rejections
 
 
@@ -69,13 +69,13 @@ class NodeName:
 
     name: str = "NodeName"
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject all nodes with another name."""
         node_name = decision.spec.node_name
         if not node_name:
             return []
         others = np.array([name != node_name for name in decision.nodes.names], dtype=np.bool_)
-        return [Refusal("node(s) didn't match the requested node name", others, final=True)]
+        return [Rejection("node(s) didn't match the requested node name", others, final=True)]
 
 
 @dataclass(frozen=True)

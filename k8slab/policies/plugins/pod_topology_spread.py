@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, Requirement, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.domain.selectors import selects
-from k8slab.policies.plugins.base import Decision, Refusal
+from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
 from k8slab.policies.snapshot import DomainCounter, SchedulingSnapshot
@@ -156,7 +156,7 @@ class PodTopologySpread:
         """Return whether the pod has no DoNotSchedule constraint."""
         return not self._state_for(decision).hard
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes that lack a topology key, and those where the pod would exceed maxSkew."""
         missing_key, skewed = (np.zeros(len(decision.nodes), dtype=np.bool_) for _ in range(2))
         for spread in self._state_for(decision).hard:
@@ -166,7 +166,7 @@ class PodTopologySpread:
             minimum = int(counts.min(initial=_NO_DOMAIN_MINIMUM)) if len(counts) >= constraint.min_domains else 0
             skew = decision.at(spread.per_node) + spread.self_match - minimum
             skewed |= has_key & ~missing_key & (skew > constraint.max_skew)
-        return [Refusal(f"{SKEWED} (missing required label)", missing_key, final=True), Refusal(SKEWED, skewed)]
+        return [Rejection(f"{SKEWED} (missing required label)", missing_key, final=True), Rejection(SKEWED, skewed)]
 
     # -- score ------------------------------------------------------------------
 

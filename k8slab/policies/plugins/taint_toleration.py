@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NodeColumns, Taint, Taints, Tolerations
-from k8slab.policies.plugins.base import Decision, Refusal, scaled_to_100
+from k8slab.policies.plugins.base import Decision, Rejection, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 
@@ -30,7 +30,7 @@ class TaintToleration:
     name = "TaintToleration"
     highest = 100.0
 
-    def refuse(self, decision: Decision) -> Sequence[Refusal]:
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject nodes, grouped by their first untolerated taint."""
         tolerations = decision.tolerations
         rejected: dict[str, Mask] = {}
@@ -42,7 +42,7 @@ class TaintToleration:
                     nodes = taints.codes == code
                     rejected[reason] = rejected[reason] | nodes if reason in rejected else nodes
                     break
-        return [Refusal(reason, nodes, final=True) for reason, nodes in rejected.items() if nodes.any()]
+        return [Rejection(reason, nodes, final=True) for reason, nodes in rejected.items() if nodes.any()]
 
     def raw(self, decision: Decision) -> Floats:
         """Return each node's number of untolerated PreferNoSchedule taints."""

@@ -194,9 +194,9 @@ def _was_down(world: World, nodes: Ints, at_ns: Ints) -> npt.NDArray[np.bool_]:
 
 def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_ns: Ints, pods: Ints) -> Ints:
     """Return each pod's replacement from the same time step: the pod itself if it is bare, or -1 if none."""
-    from k8slab.state import VERBS
+    from k8slab.state import EVENT_TYPES
 
-    added = journal["verb"] == VERBS.index("POD_ADDED")
+    added = journal["verb"] == EVENT_TYPES.index("POD_ADDED")
     rows, times = journal["pod_row"][added], journal["time_ns"][added]
     owners = world.state.pod_owner
     created: dict[tuple[int, int], list[int]] = {}
@@ -212,10 +212,10 @@ def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_n
 
 
 def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods: Ints, at_ns: Ints) -> Ints:
-    from k8slab.state import VERBS
+    from k8slab.state import EVENT_TYPES
 
     until = world.clock.now()
-    bound = journal["verb"] == VERBS.index("BOUND")
+    bound = journal["verb"] == EVENT_TYPES.index("BOUND")
     rows, times = journal["pod_row"][bound], journal["time_ns"][bound]
     order = np.lexsort((times, rows))
     rows, times = rows[order], times[order]
@@ -230,9 +230,9 @@ def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods
 
 
 def _last_start(journal: Mapping[str, npt.NDArray[np.int64]], pods: Ints, at_ns: Ints) -> Ints:
-    from k8slab.state import VERBS
+    from k8slab.state import EVENT_TYPES
 
-    bound, restarted = (journal["verb"] == VERBS.index(verb) for verb in ("BOUND", "RESTARTED"))
+    bound, restarted = (journal["verb"] == EVENT_TYPES.index(verb) for verb in ("BOUND", "RESTARTED"))
     rows = np.concatenate([journal["pod_row"][bound], journal["pod_row"][restarted]])
     times = np.concatenate([journal["time_ns"][bound], journal["value"][restarted]])
     order = np.lexsort((times, rows))

@@ -186,7 +186,7 @@ def merge_intervals(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints,
 
     Intervals that touch are merged.
 
-    >>> [column.tolist() for column in merged(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5]))]
+    >>> [column.tolist() for column in merge_intervals(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5]))]
     [[0, 1], [0, 2], [1, 9]]
     """
     order = np.lexsort((start_ns, node_row))
@@ -201,7 +201,7 @@ def merge_intervals(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints,
 def merged_index(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
     """Return int64[F]: for each interval, the index of the result of `merge_intervals` that contains it.
 
-    >>> clustered(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5])).tolist()
+    >>> merged_index(np.array([1, 0, 1]), np.array([5, 0, 2]), np.array([9, 1, 5])).tolist()
     [1, 0, 1]
     """
     order = np.lexsort((start_ns, node_row))

@@ -18,7 +18,7 @@ from k8slab.simulation.health.faults import CorrelatedFailures
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.simulated_heartbeats import SimulatedHeartbeats
-from k8slab.state import VERBS
+from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
@@ -168,7 +168,7 @@ def targets_of(world: World) -> FaultTargets:
 def removed_ns(world: World) -> Ints:
     """Return int64[N]: when each node was removed, or NEVER."""
     journal = world.state.journal.columns()
-    removed = journal["verb"] == VERBS.index("NODE_REMOVED")
+    removed = journal["verb"] == EVENT_TYPES.index("NODE_REMOVED")
     times = np.full(world.state.node_count, NEVER)
     times[journal["node_row"][removed]] = journal["time_ns"][removed]
     return times

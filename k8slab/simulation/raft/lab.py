@@ -7,6 +7,7 @@ from dataclasses import replace
 from html import escape
 from typing import Final
 
+from k8slab._aliases import alias_of
 from k8slab.domain.raft import Message, RaftConfig
 from k8slab.domain.raft.errors import LogConflict
 from k8slab.errors import InputError, UnknownName
@@ -70,6 +71,8 @@ class RaftLab:
     >>> run.violation is None, bool(run.linearizable)
     (True, True)
     """
+
+    run_schedule = alias_of("play")
 
     def __init__(
         self,

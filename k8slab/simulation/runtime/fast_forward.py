@@ -52,11 +52,11 @@ from k8slab.kernels.runtime.fast_forward_columns import (
 from k8slab.simulation.node_autoscaling.cloud import Cloud, JoiningNode
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
-from k8slab.state import VERBS, ClusterState
+from k8slab.state import EVENT_TYPES, ClusterState
 
 # The journal event type for each event code of the kernel.
 _EVENT_TYPES: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
-_EVENT_CODES: Final = np.array([VERBS.index(verb) for verb in _EVENT_TYPES], dtype=np.int8)
+_EVENT_CODES: Final = np.array([EVENT_TYPES.index(verb) for verb in _EVENT_TYPES], dtype=np.int8)
 # Maximum arrivals per interval, so that progress callbacks run regularly.
 MAX_ARRIVALS: Final = 4096
 

@@ -15,9 +15,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
-from k8slab.state import VERBS, ClusterState
+from k8slab.state import EVENT_TYPES, ClusterState
 
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
 _READY: Final = NODE_STATES.index(NodeState.READY)
 
 

@@ -8,12 +8,12 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.state import VERBS
+from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(VERBS)}
+_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
 _BEGINS: Final = ("BOUND", "RESTARTED", "READY")
 _ENDS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED", "LEAVING")
 

@@ -10,6 +10,7 @@ import pytest
 
 from k8slab.domain.raft import Raft
 from k8slab.errors import InputError
+from k8slab.experiments.conformance import runner
 from k8slab.experiments.conformance.raft.codec import (
     decode_message,
     decode_state,
@@ -272,3 +273,12 @@ def test_restored_leader_sends_no_append_after_snapshot_is_acknowledged():
     deliver(raft, {"type": "append_resp", "from": 2, "to": 1, "term": 2, "index": 7})
     assert raft.tracker.progress[name(2)].state == "replicate"
     assert raft.messages == []
+
+
+@pytest.mark.parametrize(("suite", "pattern", "cases"), [("raft", "*.json", 3), ("controllers", "*.jsonl", 6)])
+def test_former_differences_match_their_recordings(suite, pattern, cases):
+    files = sorted((SHARED / "conformance" / "differences").glob(pattern))
+    if not files:
+        pytest.skip("the recorded cases are absent")
+    result = runner.conform(runner.suite(suite), files)
+    assert (result.passed, result.failed) == (cases, 0)

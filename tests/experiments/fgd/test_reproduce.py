@@ -318,7 +318,7 @@ def test_a_killed_process_loses_the_runs_in_flight_alone(folder, tmp_path, made)
 
 
 def test_the_command_without_data_says_that_it_is_not_the_trace(tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.fgd.reproduction.picture", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.analysis.fgd.reproduction.embed_plot", lambda *_: {"alt": "", "src": ""})
     ran = invoke("-p", "fgd", "--seed", "42", "--out", tmp_path / "fgd")
     assert ran.exit_code == 0, ran.output
     assert "no --data: the embedded shapes" in ran.output

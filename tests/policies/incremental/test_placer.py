@@ -25,7 +25,7 @@ ZONE = "topology.kubernetes.io/zone"
 SPOT = (Taint("spot", "", "NoExecute"),)
 ASKS = [(100, 1), (100, 1), (250, 4), (900, 2), (0, 0), (333, 7)]
 SIZES = [(1000, 8), (2000, 16), (4000, 8), (0, 0)]
-VERBS = ["unbind", "finish", "remove", "node", "capacity", "labels", "foreign", "join", "leave", "ask"]
+EVENT_TYPES = ["unbind", "finish", "remove", "node", "capacity", "labels", "foreign", "join", "leave", "ask"]
 SPECS = [None, None, None, PodSpec(node_selector=((ZONE, "a"),))]
 
 
@@ -68,7 +68,7 @@ class History:
         state = self.state
         nodes = np.flatnonzero(state.node_alive)
         bound = np.flatnonzero(state.pod_node >= 0)
-        verb = self.pick(VERBS)
+        verb = self.pick(EVENT_TYPES)
         if verb == "join" or not len(nodes):
             self.add_nodes()
         elif verb in ("unbind", "finish", "remove") and len(bound):

@@ -34,7 +34,7 @@ from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrivals import Poisson
 from k8slab.simulation.workloads.specs import Deployment, Job, Part, PodStream
 from k8slab.simulation.workloads.usage import Load, Usage
-from k8slab.state import VERBS, ClusterState
+from k8slab.state import EVENT_TYPES, ClusterState
 from tests.support.simple_placer import MostFree, MostFreePlayer
 from tests.support.strategies import examples
 from tests.support.traces import PODS, columns, trace
@@ -237,7 +237,7 @@ def waiting_state() -> ClusterState:
 
 def play(state: ClusterState, *told: tuple[int, str, int, int], force: bool = False) -> None:
     at, verbs, pods, nodes = zip(*told, strict=True)
-    codes = np.array([VERBS.index(verb) for verb in verbs], dtype=np.int8)
+    codes = np.array([EVENT_TYPES.index(verb) for verb in verbs], dtype=np.int8)
     state.play(np.array(at), codes, np.array(pods), np.array(nodes), force=force)
 
 

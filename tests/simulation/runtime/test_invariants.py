@@ -16,7 +16,7 @@ from k8slab.simulation.distributions import Exponential
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.arrivals import Poisson
 from k8slab.simulation.workloads.specs import Deployment, Job, PodStream
-from k8slab.state import VERBS
+from k8slab.state import EVENT_TYPES
 from tests.support.strategies import at_least
 
 NODES = Cluster.of(["a", "b", "c"], [[2000, 2000, 1000], [4000, 2000, 4000], [8, 8, 4]])
@@ -95,7 +95,7 @@ class LivingCluster(RuleBasedStateMachine):
         journal = state.journal.columns()
         assert (np.diff(journal["time_ns"]) >= 0).all()
         for verb, pod, node in zip(journal["verb"], journal["pod_row"], journal["node_row"], strict=True):
-            name = VERBS[verb]
+            name = EVENT_TYPES[verb]
             if name == "POD_ADDED":
                 there[pod] = True
             elif name == "BOUND":
@@ -120,6 +120,6 @@ def test_a_node_that_comes_back_twice_in_an_instant_ends_its_pods_once():
         world.kubelets.resume(np.arange(3), world.clock.now())
     world.calendar.run_until(1800 * SECOND_NS)
     journal = world.state.journal.columns()
-    ended = journal["pod_row"][journal["verb"] == VERBS.index("FINISHED")]
+    ended = journal["pod_row"][journal["verb"] == EVENT_TYPES.index("FINISHED")]
     assert len(ended) > 5
     assert len(set(ended.tolist())) == len(ended)

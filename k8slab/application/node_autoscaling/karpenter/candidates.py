@@ -19,11 +19,11 @@ from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, NodeBudget, allowed_disruptions
-from k8slab.domain.ports import VERBS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 
 # Pod events that restart a node's consolidate_after timer.
-_POD_EVENTS = np.isin(VERBS, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
-_NODE_ADDED = VERBS.index("NODE_ADDED")
+_POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
+_NODE_ADDED = EVENT_TYPES.index("NODE_ADDED")
 _NOT_READY, _UNKNOWN = map(NODE_STATES.index, (NodeState.NOT_READY, NodeState.UNKNOWN))
 
 

@@ -28,7 +28,7 @@ class GroupBackoff:
     """The backoff state of each node group.
 
     >>> backoff = GroupBackoff()
-    >>> [backoff.failed("web", at * SECOND_NS) // SECOND_NS for at in (0, 100, 401)]
+    >>> [backoff.record_failure("web", at * SECOND_NS) // SECOND_NS for at in (0, 100, 401)]
     [300, 400, 1001]
     """
 

@@ -33,7 +33,7 @@ def candidate_order(price: Floats, cost: Floats) -> Ints:
 def interleave_pools(pool: Ints) -> Ints:
     """Return candidate indices, int64[N], round-robin by pool: each pool's first candidate, then each second, etc.
 
-    >>> interleaved(np.array([4, 4, 7, 4, 7])).tolist()
+    >>> interleave_pools(np.array([4, 4, 7, 4, 7])).tolist()
     [0, 2, 1, 4, 3]
     """
     return np.argsort(_rank_in_pool(pool), kind="stable")

@@ -57,7 +57,7 @@ def relaxations(spec: PodSpec, relaxation: RelaxationPolicy) -> tuple[Relaxation
 
     >>> from k8slab.domain.pod_spec import Requirement
     >>> a, b = (NodeTerm((Requirement("zone", "In", (zone,)),)) for zone in "ab")
-    >>> steps = relaxations(PodSpec(node_preferred=((1, a), (9, b))), Relaxing(True, taints=False))
+    >>> steps = relaxations(PodSpec(node_preferred=((1, a), (9, b))), RelaxationPolicy(True, taints=False))
     >>> [step.terms for step in steps] == [(b,), (a,), ()]
     True
     """
@@ -104,7 +104,7 @@ def _spread_relaxation_order(spread: Sequence[SpreadConstraint]) -> list[int]:
     Each step removes the first soft constraint and moves the last constraint into its position.
 
     >>> soft, hard = (SpreadConstraint("zone", 1, hard, ()) for hard in (False, True))
-    >>> _in_turn([soft, hard, soft, soft])
+    >>> _spread_relaxation_order([soft, hard, soft, soft])
     [0, 3, 2]
     """
     remaining, order = list(range(len(spread))), []

@@ -67,7 +67,7 @@ def window_start(at_ns: int) -> int:
 def is_backing_off(expiry_ns: int | None, now_ns: int) -> bool:
     """Return whether a pod is still in backoff, which lasts until the end of its expiry window.
 
-    >>> [waits(3 * SECOND_NS, now) for now in (3 * SECOND_NS, 4 * SECOND_NS - 1, 4 * SECOND_NS)]
+    >>> [is_backing_off(3 * SECOND_NS, now) for now in (3 * SECOND_NS, 4 * SECOND_NS - 1, 4 * SECOND_NS)]
     [True, True, False]
     """
     return expiry_ns is not None and expiry_ns >= window_start(now_ns)

@@ -203,7 +203,7 @@ def event_kinds(event: Event) -> EventKinds:
     """Return the kinds of an event; empty if nothing changed that a plugin can register for.
 
     >>> small, large = NodeInfo("n", allocatable={"cpu": 1}), NodeInfo("n", allocatable={"cpu": 2})
-    >>> sorted(kinds_of(NodeUpdated(small, large)))
+    >>> sorted(event_kinds(NodeUpdated(small, large)))
     ['Node/UpdateNodeAllocatable']
     """
     match event:

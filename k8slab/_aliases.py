@@ -1,0 +1,43 @@
+"""Standard names for released members and keywords.
+
+The released name remains the implementation, because ports, pickles and users' subclasses depend on it. The
+documentation uses only the standard name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, TypeVar, cast
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+class alias_of:
+    """A class member that forwards to the attribute or method `released`."""
+
+    def __init__(self, released: str) -> None:
+        self.released = released
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        return getattr(owner, self.released, self) if instance is None else getattr(instance, self.released)
+
+    def __set__(self, instance: object, value: Any) -> None:
+        setattr(instance, self.released, value)
+
+
+def keyword_alias(standard: str, released: str) -> Callable[[Function], Function]:
+    """Let a function accept its parameter `released` under the keyword `standard` as well."""
+
+    def decorate(function: Function) -> Function:
+        @wraps(function)
+        def call(*args: Any, **keywords: Any) -> Any:
+            if standard in keywords:
+                if released in keywords:
+                    raise TypeError(f"{function.__qualname__}() got both {standard!r} and its alias {released!r}")
+                keywords[released] = keywords.pop(standard)
+            return function(*args, **keywords)
+
+        return cast(Function, call)
+
+    return decorate
