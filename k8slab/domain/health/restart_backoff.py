@@ -32,8 +32,10 @@ def should_restart(restart_policy: str, state: ContainerState, exit_code: int = 
     A running container is left alone. One that never ran, or whose state is unknown, is started. One that exited
     follows the restart policy. Raises UnknownName if the policy is not valid.
 
-    >>> should_restart("OnFailure", ContainerState.EXITED, exit_code=1), should_restart("Never", ContainerState.NO_HISTORY)
-    (True, True)
+    >>> should_restart("OnFailure", ContainerState.EXITED, exit_code=1)
+    True
+    >>> should_restart("Never", ContainerState.NO_HISTORY)
+    True
     """
     if restart_policy not in RESTART_POLICIES:
         raise UnknownName("restart policy", restart_policy, RESTART_POLICIES)

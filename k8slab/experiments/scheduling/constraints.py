@@ -293,8 +293,10 @@ def _describe_selector(selector: Selector | None) -> str:
 def _format_requirement(rule: Requirement) -> str:
     """Format a requirement in kubectl's selector syntax.
 
-    >>> _format_requirement(Requirement("app", "In", ("web",))), _format_requirement(Requirement("app", "NotIn", ("a", "b")))
-    ('app=web', 'app notin (a,b)')
+    >>> _format_requirement(Requirement("app", "In", ("web",)))
+    'app=web'
+    >>> _format_requirement(Requirement("app", "NotIn", ("a", "b")))
+    'app notin (a,b)'
     """
     if rule.operator in ("Exists", "DoesNotExist"):
         return rule.key if rule.operator == "Exists" else f"!{rule.key}"

@@ -257,8 +257,7 @@ class IndexedPlacer:
     def fast_forward(
         self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
     ) -> FastForwardResult | None:
-        """Fast-forward through an interval, or return None if that is not possible. See `FastForwardPlacerPort`.
-        """
+        """Fast-forward through an interval, or return None if that is not possible."""
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():
             return None

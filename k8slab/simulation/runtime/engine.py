@@ -15,10 +15,9 @@ from k8slab.application.scheduling.preemptor import WORKLOAD
 from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
-from k8slab.domain.api_objects import ApiObjects, Service
+from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Names
-from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.streams import Streams
 from k8slab.domain.taints import parse_toleration
@@ -27,12 +26,10 @@ from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import gpu_feasible, gpu_filters
-from k8slab.policies.incremental.indexed_placer import IndexedPlacer
-from k8slab.policies.incremental.routed_placer import RoutedPlacer
 from k8slab.policies.plugins import PodTopologySpread
-from k8slab.policies.routing import RoutedPolicy
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
+from k8slab.simulation.runtime.placement import placer_for_run, with_default_spread
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
@@ -44,7 +41,6 @@ from k8slab.simulation.workloads.specs import (
     PodStream,
     StatefulSet,
     initial_pods,
-    pods_by_scheduler,
 )
 from k8slab.simulation.workloads.usage import PodUsage, Usage
 from k8slab.state.cluster_state import ClusterState
@@ -64,7 +60,7 @@ def new_world(
     POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
     clock = VirtualClock()
     streams = Streams(seed)
-    state = _with_default_spread(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)
+    state = with_default_spread(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)
     sink = EventLog()
     kubelets = Kubelets(state)
     initializer = _PodInitializer(streams, kubelets)
@@ -79,7 +75,7 @@ def new_world(
             bare.add(part, kubelets, usage)
         else:
             initializer.add(workloads.add(_spec(part, state.schema)), part)
-    pod_placer = _placer(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
+    pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
     scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
@@ -91,15 +87,6 @@ def new_world(
     return World(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage
     )
-
-
-def _placer(policy: Policy, state: ClusterState, seed: int, cluster: Cluster, parts: Sequence[Part]) -> PlacerPort:
-    """Return a placer that can fast-forward, unless the run's pods use several profiles."""
-    if not isinstance(policy, RoutedPolicy):
-        return IndexedPlacer(policy, state, seed=seed)
-    existing = [pods for pods in (cluster.bound, cluster.nominated) if pods is not None]
-    used = {policy.for_scheduler(name) for name in pods_by_scheduler([*parts, *existing])}
-    return IndexedPlacer(used.pop(), state, seed=seed) if len(used) == 1 else RoutedPlacer(policy, state, seed=seed)
 
 
 def pod_templates(part: Part) -> Workload:
@@ -133,18 +120,6 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
     ]
     spreads = any(constraint.hard for constraint in defaults) and bool(objects.services or objects.controllers)
     return not (policy.may_overfill or spreads)
-
-
-def _with_default_spread(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
-    """Return the cluster with a selector for each Deployment and StatefulSet.
-
-    kube-scheduler uses these selectors to apply default topology spread to pods that have no constraints of their own.
-    """
-    spread = [part for part in parts if isinstance(part, Deployment | StatefulSet)]
-    if not spread:
-        return cluster
-    selectors = [Service(part.namespace, part.name, (Requirement(WORKLOAD, "In", (part.name,)),)) for part in spread]
-    return replace(cluster, objects=replace(cluster.objects, services=(*cluster.objects.services, *selectors)))
 
 
 def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
