@@ -160,6 +160,8 @@ class Decisions:
         Where the next search begins.
     lost_nominations : tuple of int, default ()
         The unschedulable pods that lost their nomination, in order.
+    path_reason : str, default ""
+        One sentence on why this path ran, and not a faster one.
     """
 
     node_rows: npt.NDArray[np.int64]
@@ -169,5 +171,6 @@ class Decisions:
     starts: npt.NDArray[np.int64] | None = None
     next_start: int = 0
     given_up: tuple[int, ...] = ()
+    path_reason: str = ""
 
     lost_nominations = alias_of("given_up")

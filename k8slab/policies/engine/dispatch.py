@@ -12,6 +12,7 @@ All paths make identical decisions.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, get_args
 
 from k8slab.domain.arrays import Ints
@@ -49,6 +50,9 @@ SMALL_DRY_RUNS: Final = 1_000
 # The limit on all pods of a multi-batch run, because the batches share the cost of loading Numba.
 SMALL_TOTAL: Final = 4_096
 
+INDEXED: Final = "The policy evaluates each node independently, so the score index applies."
+MANY_CLASSES: Final = "The pods have too many distinct requests and constraints for the score index to be faster."
+_SMALL: Final = "The input is so small that NumPy finishes before the compiled kernels would have loaded."
 _SAMPLED: Final = "it samples nodes"
 _SCANNED: Final = (*NORMALIZED, plugins.ImageLocality)
 
@@ -74,14 +78,22 @@ def place(
     run.snapshot.search_start = search_start
     small = len(pods) <= SMALL_PODS and len(pods) * len(nodes) <= SMALL_PAIRS and len(pods) + other_pods <= SMALL_TOTAL
     if path == "stepwise" or (path is None and small and max_dry_runs(run) <= SMALL_DRY_RUNS):
-        return place_stepwise(run, report)
+        decisions, reason = place_stepwise(run, report), _SMALL
+    else:
+        decisions, reason = _place_compiled(run, path, report)
+    return replace(decisions, path_reason=reason if path is None else f"The caller requested path {path!r}.")
+
+
+def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> tuple[Decisions, str]:
+    """Place the pods by a compiled path if one applies. Return the decisions and the reason for the path."""
+    policy, departures = run.policy, run.departures
     if len(policy.profiles) > 1:
         return _place_routed(run, path, report)
     all_nodes = policy.sampling is None
     try_devices = path in (None, "scan") and all_nodes and departures is None
     by_devices = place_by_devices(run, report) if try_devices else None
     if by_devices is not None:
-        return by_devices
+        return by_devices, "The policy scores GPU devices, which needs a scan of the nodes."
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
@@ -92,9 +104,9 @@ def place(
         others = "path='stepwise'" if reason else "path='groups', path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {no_tree}. Use {others}.")
     if problem is None:
-        return place_stepwise(run, report)
-    if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, ties)):
-        return place_by_tree(problem, run, report)
+        return place_stepwise(run, report), f"No compiled path supports the policy, because {reason}."
+    if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, run.ties)):
+        return place_by_tree(problem, run, report), INDEXED
     groups = GroupedScan(problem, run)
     no_groups = (
         "pods depart during placement"
@@ -106,22 +118,23 @@ def place(
     if path == "groups" and no_groups:
         others = "path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path 'groups': {no_groups}. Use {others}.")
+    why = f"The policy cannot use the score index, because {no_tree}." if no_tree else MANY_CLASSES
     if path == "groups" or (path is None and not no_groups and groups.pays_off()):
-        return groups.place_by_groups(report)
-    return groups.place_all(report)
+        return groups.place_by_groups(report), why
+    return groups.place_all(report), why
 
 
-def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> Decisions:
+def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> tuple[Decisions, str]:
     """Place pods of several profiles: by a compiled scan if every profile allows one."""
     compilable = not (
         _cannot_apply_departures(run) or any(_cannot_scan(profile, run.snapshot) for profile in run.policy.profiles)
     )
     scan = RoutedScan.from_run(run) if compilable and path in (None, "scan") else None
     if scan is not None:
-        return scan.place_all(report)
+        return scan.place_all(report), "The pods use several profiles, which cannot share a score index."
     if path is not None:
         raise InputError(f"policy {run.policy.name!r} cannot run its profiles on path {path!r}. Leave path unset.")
-    return place_stepwise(run, report)
+    return place_stepwise(run, report), "The pods use several profiles, and no compiled path supports all of them."
 
 
 def _cannot_apply_departures(run: PlacementRun) -> str:
@@ -169,9 +182,14 @@ def _cannot_score(policy: Policy, snapshot: SchedulingSnapshot) -> str:
 
 def is_node_local(policy: Policy, snapshot: SchedulingSnapshot) -> bool:
     """Return whether the policy can evaluate nodes independently, for pods without inter-pod constraints."""
+    return not cannot_index(policy, snapshot)
+
+
+def cannot_index(policy: Policy, snapshot: SchedulingSnapshot) -> str:
+    """Return the reason why `is_node_local` is False, or ""."""
     if policy.for_nodes(snapshot.nodes).sampling is not None:
-        return False
-    return not (_cannot_scan(policy, snapshot) or _ignored_resources_reason(policy))
+        return _SAMPLED
+    return _cannot_scan(policy, snapshot) or _ignored_resources_reason(policy)
 
 
 def _cannot_use_tree(problem: EncodedProblem, run: PlacementRun) -> str:

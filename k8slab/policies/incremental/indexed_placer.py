@@ -31,7 +31,7 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     NodeJoins,
 )
 from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, fused_scorer, group_equal_rows
-from k8slab.policies.engine.dispatch import is_node_local
+from k8slab.policies.engine.dispatch import INDEXED, cannot_index, is_node_local
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.match_counts import MatchCounts
 from k8slab.policies.incremental.node_classes import (
@@ -173,6 +173,7 @@ class IndexedPlacer:
         self._sample: list[int] = []
         self._table: _IndexState | None = None
         self._supported = policy.checks_fit
+        self._unsupported_reason = "it has no NodeResourcesFit filter"
         self._has_nominations = state.node_columns().nominated is not None
         self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.
@@ -183,6 +184,13 @@ class IndexedPlacer:
     def path(self) -> str:
         """The execution path: "churn" for the score index, or else the path of the fallback placer."""
         return "churn" if self._supported else self._fallback.path
+
+    @property
+    def path_reason(self) -> str:
+        """One sentence on why `path` is used, and not a faster one."""
+        if self._supported:
+            return INDEXED
+        return f"The policy cannot use the score index, because {self._unsupported_reason}."
 
     # -- Placement -----------------------------------------------------------------------
 
@@ -518,12 +526,12 @@ class IndexedPlacer:
         sample = np.array(self._sample, dtype=np.int64)
         nodes = replace(self._state.node_columns(), nominated=None)
         snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
-        problem = (
-            EncodedProblem.from_snapshot(self._policy, snapshot) if is_node_local(self._policy, snapshot) else None
-        )
+        reason = cannot_index(self._policy, snapshot)
+        problem = None if reason else EncodedProblem.from_snapshot(self._policy, snapshot)
         # Static scores can be negative, so the score range can be twice the maximum.
         if problem is None or 2 * problem.max_score >= 2**31 - 1:
             self._supported = False
+            self._unsupported_reason = reason or "its scores or amounts are not exact in the index"
             return
         constraint_class, samples = constraint_classes(snapshot.pods, problem.first)
         live_nodes = np.flatnonzero(snapshot.nodes.alive)
