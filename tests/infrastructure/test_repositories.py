@@ -79,11 +79,11 @@ class InventsPods(PlainPods):
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (ReferencePods, "get_pod, after the object that was saved was changed and not saved, gives another phase"),
-        (RoundsAmounts, "get_pod gives another cpu_request: 0.123, wanted 0.1234567"),
-        (MovesToTheEnd, r"list_pods after saving a pod again: \['second', 'first'\]"),
+        (ReferencePods, "get_pod, after the object that was saved was changed and not saved, returns a wrong phase"),
+        (RoundsAmounts, "get_pod returns a wrong cpu_request: got 0.123, expected 0.1234567"),
+        (MovesToTheEnd, r"list_pods after saving a pod again: got \['second', 'first'\]"),
         (IgnoresNamespaces, "list_pods\\('shop'\\)"),
-        (InventsPods, "changes the phase alone"),
+        (InventsPods, "must change only the phase"),
     ],
 )
 def test_the_contract_says_what_an_adapter_does_wrong(make, message):
@@ -280,13 +280,13 @@ def test_a_described_cluster_is_seen_as_entities():
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"cpu_request": -0.5}, "pod 'p': cpu_request is -0.5, wanted 0 or more"),
-        ({"cpu_request": float("nan")}, "pod 'p': cpu_request is nan, wanted a number"),
-        ({"memory_request": float("inf")}, "pod 'p': memory_request is inf, wanted a number"),
-        ({"memory_request": 1e13}, "beyond what any machine has"),
-        ({"priority": 2**31}, "priority is 2147483648, wanted an int32"),
-        ({"phase": "running"}, "phase is 'running', wanted a PodPhase"),
-        ({"labels": {"a": ["b"]}}, r"label 'a' is \['b'\], wanted texts"),
+        ({"cpu_request": -0.5}, "pod 'p': cpu_request is -0.5; expected 0 or more"),
+        ({"cpu_request": float("nan")}, "pod 'p': cpu_request is nan; expected a finite number"),
+        ({"memory_request": float("inf")}, "pod 'p': memory_request is inf; expected a finite number"),
+        ({"memory_request": 1e13}, r"too large; expected at most 2\^53"),
+        ({"priority": 2**31}, "priority is 2147483648; expected an int32"),
+        ({"phase": "running"}, "phase is 'running'; expected a PodPhase"),
+        ({"labels": {"a": ["b"]}}, r"label 'a' is \['b'\]; expected a string key and value"),
     ],
 )
 def test_a_pod_that_no_column_can_hold_is_refused_and_nothing_changed(changes, message):
@@ -303,8 +303,8 @@ def test_a_pod_that_no_column_can_hold_is_refused_and_nothing_changed(changes, m
     ("changes", "message"),
     [
         ({"cpu_allocatable": float("nan")}, "node 'n': cpu_allocatable is nan"),
-        ({"memory_used": 1e13}, "beyond what any machine has"),
-        ({"state": "ready"}, "state is 'ready', wanted a NodeState"),
+        ({"memory_used": 1e13}, r"too large; expected at most 2\^53"),
+        ({"state": "ready"}, "state is 'ready'; expected a NodeState"),
     ],
 )
 def test_a_node_that_no_column_can_hold_is_refused(changes, message):

@@ -17,7 +17,7 @@ from k8slab.domain.raft.errors import MembershipError, MemberStopped, NotCommitt
 from k8slab.errors import InputError
 from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
-from k8slab.infrastructure.replicated import STATE_MUTATIONS
+from k8slab.infrastructure.replicated import STATE_MUTATIONS, ReplicatedState
 from k8slab.state import ClusterState
 from tests.support.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, told
 
@@ -122,7 +122,7 @@ def test_a_leader_cut_off_decides_nothing_and_learns_what_was_decided():
     trio = Trio()
     old = trio.leader()
     trio.network.cut(old.consensus.member_id)
-    with pytest.raises(NotCommitted, match=r"could not have 'save_pod' committed.*look, then ask again"):
+    with pytest.raises(NotCommitted, match=r"could not commit 'save_pod'.*check the state before retrying"):
         old.schedule_pod(pod("lost"))
     trio.run(30)
     assert not old.leads
@@ -146,12 +146,12 @@ def test_who_does_not_lead_says_who_does():
         lambda: follower.configure_autoscaling(AutoScalingConfig("c", "web", "default")),
         lambda: follower.drain_node("node-1"),
     ):
-        with pytest.raises(NotLeader, match=f"can't decide: it doesn't lead now, '{leader.consensus.member_id}' does"):
+        with pytest.raises(NotLeader, match=f"cannot accept writes: .* the leader is '{leader.consensus.member_id}'"):
             ask()
     assert follower.append_log_entry({"op": "note"}) is False
     assert follower.get_cluster_stats()["total_nodes"] == 3
     alone = KubernetesOrchestrator("a", peers=NAMES, network=LocalNetwork(), clock=VirtualClock())
-    with pytest.raises(NotLeader, match="nobody is known to"):
+    with pytest.raises(NotLeader, match="no leader is known"):
         alone.schedule_pod(pod("p"))
 
 
@@ -181,7 +181,7 @@ def test_entries_of_ones_own_are_replicated_and_never_carried_out():
     trio = Trio()
     leader = trio.leader()
     assert leader.append_log_entry({"op": "note", "text": "hello"})
-    with pytest.raises(InputError, match="'intent' would be carried out as a decision"):
+    with pytest.raises(InputError, match="'intent' is reserved for replicated commands"):
         leader.append_log_entry({"intent": "remove_pods"})
     trio.run(1)
     for member in trio.members.values():
@@ -216,10 +216,10 @@ def test_a_leader_whose_store_fails_stops_and_the_others_go_on():
     leader = trio.leader()
     name = leader.consensus.member_id
     trio.stores[name].full = True
-    with pytest.raises(MemberStopped, match=f"'{name}' stops: its store failed: OSError"):
+    with pytest.raises(MemberStopped, match=f"'{name}' stopped: its store failed: OSError"):
         leader.schedule_pod(pod("p"))
     assert not leader.leads
-    with pytest.raises(MemberStopped, match="answers nothing more"):
+    with pytest.raises(MemberStopped, match="serves no requests"):
         leader.append_log_entry({"op": "note"})
     trio.kill(name)
     assert trio.ask(lambda leader: leader.schedule_pod(pod("p")))
@@ -227,28 +227,31 @@ def test_a_leader_whose_store_fails_stops_and_the_others_go_on():
 
 
 def test_a_cluster_needs_a_network_and_keeps_its_own_repositories():
-    with pytest.raises(InputError, match=r"member 'a' has peers \(b, c\) and no network: give LocalNetwork\(\)"):
+    with pytest.raises(InputError, match=r"member 'a' has peers \(b, c\) but no network: pass LocalNetwork\(\)"):
         KubernetesOrchestrator("a", peers=NAMES, clock=VirtualClock())
     alone = KubernetesOrchestrator(clock=VirtualClock())
-    with pytest.raises(InputError, match="keeps its own pods and nodes"):
+    with pytest.raises(InputError, match="store their own pods and nodes"):
         KubernetesOrchestrator("a", peers=NAMES, network=LocalNetwork(), pods=alone.pods, clock=VirtualClock())
     with pytest.raises(MembershipError, match=r"voters lists \['b'\] more than once"):
         KubernetesOrchestrator("a", peers=["b", "c", "b"], network=LocalNetwork(), clock=VirtualClock())
-    with pytest.raises(MembershipError, match="voters lists a member without a name"):
+    with pytest.raises(MembershipError, match="voters lists an empty member ID"):
         KubernetesOrchestrator("a", peers=["b", ""], network=LocalNetwork(), clock=VirtualClock())
-    with pytest.raises(InputError, match=r"loss=1.5: wanted a probability"):
+    with pytest.raises(InputError, match=r"loss=1.5: expected a probability"):
         LocalNetwork(loss=1.5)
 
 
 def test_every_verb_that_changes_a_state_is_an_intent():
     changes = {
-        name
+        verb.__name__  # An alias has the name of the method that it forwards to.
         for name, verb in inspect.getmembers(ClusterState, inspect.isfunction)
         if not name.startswith("_") and re.search(r"self\._log\(|self\._stamp\(", inspect.getsource(verb))
     }
     # Stretches of simulated runs alone are played; services, budgets and the like are in no journal.
     assert changes - {"play"} | {"set_objects"} == set(STATE_MUTATIONS)
     assert all(callable(getattr(ClusterState, verb)) for verb in STATE_MUTATIONS)
+    for name, method in inspect.getmembers(ClusterState, inspect.isfunction):
+        if method.__name__ in STATE_MUTATIONS:
+            assert getattr(ReplicatedState, name) is vars(ReplicatedState)[method.__name__], name
 
 
 def test_threads_may_ask_while_members_live_by_the_wall_clock():
@@ -354,7 +357,7 @@ def test_a_member_that_comes_back_with_an_empty_log_stops_and_that_is_logged(cap
     trio.start(name)
     with pytest.raises(MemberStopped, match="entries were lost"):
         trio.run(20)
-    assert [f"member '{name}' stops" in record.getMessage() for record in caplog.records] == [True]
+    assert [f"member '{name}' stopped" in record.getMessage() for record in caplog.records] == [True]
 
 
 def test_a_failure_that_was_told_to_all_is_healed_once():

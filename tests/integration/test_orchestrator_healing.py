@@ -193,14 +193,14 @@ def test_what_is_refused_alone_is_refused_in_a_cluster():
     with pytest.raises(UnknownName, match="unknown workload 'wep'"):
         leader.heal_as_kubernetes(probes={"wep": Probes()})
     leader.heal_as_kubernetes(detector=PhiAccrual())
-    with pytest.raises(StateConflict, match="looked after as in Kubernetes already"):
+    with pytest.raises(StateConflict, match=r"heal_as_kubernetes\(\) has already been called"):
         leader.heal_as_kubernetes()
     with pytest.raises(UnknownName):
         leader.report_ill("nobody")
     trio.run(1)
     follower = next(member for member in trio.members.values() if member is not leader)
     for ask in (follower.heal_as_kubernetes, lambda: follower.evict("web-0"), lambda: follower.drain("node-1")):
-        with pytest.raises(NotLeader, match="can't decide"):
+        with pytest.raises(NotLeader, match="cannot accept writes"):
             ask()
 
 

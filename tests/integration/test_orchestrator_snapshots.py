@@ -97,7 +97,7 @@ def test_all_may_begin_again_from_their_snapshots():
     trio.run(30)
     alike(trio)
     assert told(trio.leader())[0] == before[0]
-    with pytest.raises(StateConflict, match="looked after as in Kubernetes already"):
+    with pytest.raises(StateConflict, match=r"heal_as_kubernetes\(\) has already been called"):
         trio.leader().heal_as_kubernetes()
 
 
@@ -202,5 +202,5 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
 
 @pytest.mark.parametrize("wrong", [0, -1, 2.5, True, "many"])
 def test_a_wrong_snapshot_every_is_refused(wrong):
-    with pytest.raises(InputError, match=r"snapshot_every=.*: wanted a whole number of entries, 1 or more"):
+    with pytest.raises(InputError, match=r"snapshot_every=.*; expected an integer, 1 or more"):
         KubernetesOrchestrator(clock=VirtualClock(), snapshot_every=wrong)

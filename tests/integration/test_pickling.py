@@ -47,7 +47,7 @@ def test_a_state_that_came_back_keeps_what_is_written_while_it_grows():
 def test_a_run_says_what_to_send_instead():
     simulation = k8slab.Simulation(CLUSTER, Deployment("web", {"cpu": 1}))
     run = simulation.run("1m")
-    with pytest.raises(TypeError, match=r"Give back its frames or metrics"):
+    with pytest.raises(TypeError, match=r"Pickle its frames or metrics"):
         pickle.dumps(run)
     assert again(run.metrics) == run.metrics
     assert again(simulation).run("1m").metrics == run.metrics

@@ -36,8 +36,8 @@ MUTANTS = [
     Mutant(
         "the vote is not kept",
         "core",
-        "state if state != kept else None",
-        "state if state.commit != kept.commit else None",
+        "state if state != previous else None",
+        "state if state.commit != previous.commit else None",
     ),
     Mutant(
         "it acknowledges before the disk has it",
@@ -67,15 +67,17 @@ MUTANTS = [
     Mutant(
         "a leader takes over a newer term and stays leader",
         "core",
-        "self.become_follower(message.term, message.source if leads else NOBODY)",
-        "self.term, self.vote = message.term, NOBODY",
+        "self.become_follower(message.term, message.source if from_leader else NO_MEMBER)",
+        "self.term, self.vote = message.term, NO_MEMBER",
     ),
-    Mutant("several votes a term", "election", "may = raft.vote == message.source or free", "may = True"),
+    Mutant(
+        "several votes a term", "election", "can_vote = raft.vote == message.source or undecided", "can_vote = True"
+    ),
     Mutant(
         "votes for any log",
         "election",
-        "if may and raft.log.is_up_to_date(message.index, message.log_term):",
-        "if may:",
+        "if can_vote and raft.log.is_up_to_date(message.index, message.log_term):",
+        "if can_vote:",
     ),
     Mutant("an election without a new term", "core", "self._reset(self.term + 1)", "self._reset(self.term)"),
     Mutant(
@@ -84,7 +86,7 @@ MUTANTS = [
     Mutant(
         "a joint membership commits with the new half alone",
         "tracker",
-        "index = min(index, self._majority_has(self.membership.outgoing))",
+        "index = min(index, self._quorum_index(self.membership.outgoing))",
         "pass",
         family="swap",
     ),

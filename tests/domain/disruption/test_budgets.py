@@ -47,7 +47,7 @@ def test_percentages_round_as_asked(value, total, up, down):
 
 @pytest.mark.parametrize("value", ["#%", "5", "%", "1.5%", "", " 5%", True, 1.5, None])
 def test_what_is_neither_a_number_nor_a_percentage(value):
-    with pytest.raises(InputError, match="neither a whole number nor a percentage"):
+    with pytest.raises(InputError, match="neither an integer nor a percentage"):
         scaled_value(value, 10, round_up=True)
 
 
@@ -157,9 +157,9 @@ def test_no_run_of_evictions_goes_below_what_is_wanted(healthy, unhealthy, wante
     [
         (lambda: BudgetSpec(1, 1), "both minAvailable and maxUnavailable"),
         (lambda: BudgetSpec("half"), "'half' is neither"),
-        (lambda: BudgetSpec(-1), "-1 of a disruption budget is negative"),
-        (lambda: BudgetSpec(1, None, "Never"), "eviction policy 'Never'; wanted"),
-        (lambda: allowed(BudgetSpec("50%"), pods(1)), "no scale of controller 'web'"),
+        (lambda: BudgetSpec(-1), "disruption budget: -1 is negative"),
+        (lambda: BudgetSpec(1, None, "Never"), "eviction policy 'Never'; expected"),
+        (lambda: allowed(BudgetSpec("50%"), pods(1)), "no scale for controller 'web'"),
     ],
 )
 def test_bad_input_is_named(make, message):

@@ -112,8 +112,11 @@ def test_a_users_own_detector_is_any_object_with_deadlines():
 @pytest.mark.parametrize(
     ("answer", "message"),
     [
-        (lambda arrivals: arrivals[:1], r"detector _Own: deadlines of shape \(1,\) and dtype int64 for 2 arrivals"),
-        (lambda arrivals: arrivals * 1.5, r"dtype float64 for 2 arrivals; wanted int64\[2\], in nanoseconds"),
+        (
+            lambda arrivals: arrivals[:1],
+            r"detector _Own: returned deadlines of shape \(1,\) and dtype int64 for 2 arrivals",
+        ),
+        (lambda arrivals: arrivals * 1.5, r"dtype float64 for 2 arrivals; expected int64\[2\], in nanoseconds"),
         (lambda arrivals: arrivals - 1, r"deadline -1 ns is before its arrival at 0 ns"),
     ],
 )
@@ -125,11 +128,11 @@ def test_a_broken_detector_is_named(answer, message):
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: FixedTimeout(0), r"FixedTimeout\(timeout_ns=0\): timeout_ns=0; wanted a number above 0"),
-        (lambda: LeaseMonitor(period_ns=-5), "period_ns=-5; wanted a number above 0"),
-        (lambda: PhiAccrual(threshold=0), "threshold=0; wanted a number above 0"),
-        (lambda: PhiAccrual(threshold="8"), "threshold='8'; wanted a number above 0"),
-        (lambda: PhiAccrual(threshold=400), r"a chance of 10\^-400 is no number any more"),
+        (lambda: FixedTimeout(0), r"FixedTimeout\(timeout_ns=0\): timeout_ns=0; expected a number above 0"),
+        (lambda: LeaseMonitor(period_ns=-5), "period_ns=-5; expected a number above 0"),
+        (lambda: PhiAccrual(threshold=0), "threshold=0; expected a number above 0"),
+        (lambda: PhiAccrual(threshold="8"), "threshold='8'; expected a number above 0"),
+        (lambda: PhiAccrual(threshold=400), r"probability 10\^-400 is too small"),
     ],
 )
 def test_a_detector_that_could_never_work_is_refused(make, message):

@@ -92,7 +92,7 @@ def test_labels():
 
 @pytest.mark.parametrize("counts", [(-1, 0), (0, -1)])
 def test_no_zone_has_less_than_no_nodes(counts):
-    with pytest.raises(InputError, match="wanted 0 or more of each"):
+    with pytest.raises(InputError, match="expected 0 or more of each"):
         zone_state(*counts)
 
 
@@ -160,7 +160,7 @@ def test_a_status_that_is_gone_is_no_news():
 
 
 def test_a_heartbeat_without_a_condition_is_an_error():
-    with pytest.raises(InputError, match="come together"):
+    with pytest.raises(InputError, match="expected both ready and heartbeat_ns, or neither"):
         NodeObservation(0, "True")
 
 
@@ -274,7 +274,7 @@ def test_a_swapped_rate_takes_the_empty_bucket_along():
 
 
 def test_a_negative_rate_is_an_error():
-    with pytest.raises(InputError, match="a rate of -1 a second"):
+    with pytest.raises(InputError, match="rate_per_s=-1; expected 0 or more"):
         TokenBucket(-1)
     with pytest.raises(InputError, match="nan"):
         EvictionQueue(float("nan"))

@@ -104,8 +104,8 @@ def test_liveness_kills_what_starts_slowly_without_a_startup_probe():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: Probes(startup=Probe(ProbeKind.LIVENESS)), "a liveness probe in the place of the startup probe"),
-        (lambda: Probes(latency_seconds=2), r"latency_seconds=2 above timeout_seconds=1: every probe would fail"),
+        (lambda: Probes(startup=Probe(ProbeKind.LIVENESS)), "got a liveness probe; expected a startup probe"),
+        (lambda: Probes(latency_seconds=2), r"latency_seconds=2, timeout_seconds=1; .* every probe would fail"),
     ],
 )
 def test_probes_that_cant_work_are_refused(make, message):

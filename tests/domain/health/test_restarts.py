@@ -114,7 +114,7 @@ def test_a_wait_is_between_its_bounds(gaps, initial, most):
 
 def test_bad_back_off_or_policy():
     for initial, most in [(10, 5), (0, 5)]:
-        with pytest.raises(InputError, match="wanted 0 < initial_ns <= max_ns"):
+        with pytest.raises(InputError, match="expected 0 < initial_ns <= max_ns"):
             Backoff(initial, most)
     with pytest.raises(UnknownName, match="did you mean 'Always'"):
         should_restart("always", ContainerState.EXITED)
@@ -215,9 +215,9 @@ def test_the_state_is_that_of_the_last_run_that_was_long_enough(results, up, dow
     ("change", "message"),
     [
         ({"failure_threshold": 0}, "thresholds of 1 or more"),
-        ({"period_seconds": 0}, "wanted a period of 1 s or more"),
+        ({"period_seconds": 0}, "expected a period of 1 s or more"),
         ({"initial_delay_seconds": -1}, "delay of 0 s or more"),
-        ({"success_threshold": 2}, "success threshold 2 of a liveness probe; Kubernetes wants 1"),
+        ({"success_threshold": 2}, "liveness probe: success threshold is 2; Kubernetes requires 1"),
     ],
 )
 def test_bad_probes_are_named(change, message):

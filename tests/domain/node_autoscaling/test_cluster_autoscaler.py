@@ -149,7 +149,7 @@ def test_a_node_without_the_key_takes_no_pod_that_spreads():
     pod = PodShape(1, 1, spread=(TopologySpread(ZONE, 1),))
     assert snapshot.failed_filter(pod, 0, "bare") == "PodTopologySpread"
     assert snapshot.failed_filter(PodShape(1001, 1), 0, "bare") == "NodeResourcesFit"
-    with pytest.raises(InputError, match="has a node 'bare' already"):
+    with pytest.raises(InputError, match="already has a node named 'bare'"):
         snapshot.add("bare", BIG)
 
 
@@ -221,7 +221,7 @@ def test_a_limiter_counts_nodes_and_time_from_each_start():
     assert limiter.nodes == 1
     assert not EstimationLimiter([Threshold(-1, 0)]).permits(0)
     assert not EstimationLimiter([Threshold(0, -1)]).permits(0)
-    with pytest.raises(InputError, match="before it"):
+    with pytest.raises(InputError, match="before the start of the estimate"):
         limiter.permits(0)
 
 
@@ -257,7 +257,7 @@ def test_the_highest_priority_that_matches_any():
     assert expanders.priority(options, {}) == options
     assert names(expanders.priority(options, {-1: ["t2"], -2: ["m4"]})) == ["my-t2.large"]
     assert expanders.priority(options, {-2: ["t2"]}) == options  # upstream begins with -1
-    with pytest.raises(InputError, match=r"'\(' is no regular expression"):
+    with pytest.raises(InputError, match=r"'\(' is not a valid regular expression"):
         expanders.priority(options, {1: ["my", "("]})
 
 
@@ -470,7 +470,7 @@ def test_single_nodes_never_exceed_the_budget(empty, drain, parallel, draining):
 
 
 def test_a_negative_budget_is_an_error():
-    with pytest.raises(InputError, match="wanted 0 or more"):
+    with pytest.raises(InputError, match="expected limits of 0 or more"):
         DeletionBudget(-1)
-    with pytest.raises(InputError, match="max skew and min domains of 1 or more"):
+    with pytest.raises(InputError, match="max_skew and min_domains of 1 or more"):
         TopologySpread(ZONE, 0)

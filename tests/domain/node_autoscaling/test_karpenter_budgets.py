@@ -47,15 +47,15 @@ def test_the_next_hit(schedule, hit):
 @pytest.mark.parametrize(
     ("schedule", "message"),
     [
-        ("* * * *", "found 4 fields; wanted five"),
-        ("0 0 * * tue-mon", "day of week: 'tue-mon' is out of order"),
-        ("60 * * * *", "minute: '60' is out of order or of range; wanted 0 to 59"),
+        ("* * * *", "found 4 fields; expected five"),
+        ("0 0 * * tue-mon", "day of week: 'tue-mon' is reversed"),
+        ("60 * * * *", "minute: '60' is reversed or out of range; expected 0 to 59"),
         ("* * 0 * *", "day of month: '0'"),
         ("* * * * 7", "day of week: '7'"),
-        ("*/0 * * * *", "steps of 1 or more"),
-        ("* x * * *", "hour: 'x' is no number"),
+        ("*/0 * * * *", "a step of 1 or more"),
+        ("* x * * *", "hour: 'x' is not a number"),
         ("@sometimes", "found 1 fields"),
-        ("-5 * * * *", "minute: '' is no number"),
+        ("-5 * * * *", "minute: '' is not a number"),
     ],
 )
 def test_what_is_no_schedule(schedule, message):
@@ -103,7 +103,7 @@ def test_the_least_of_the_budgets_that_hold_for_a_reason():
 
 
 def test_a_schedule_needs_a_duration():
-    with pytest.raises(InputError, match="wanted both or neither"):
+    with pytest.raises(InputError, match="expected both schedule and duration, or neither"):
         NodeBudget(schedule="@daily")
 
 
@@ -134,5 +134,5 @@ def test_savings_that_disturb_nobody_are_always_worth_it():
     assert balanced_score(move) == math.inf
     assert approves(move)
     assert approves(ConsolidationMove(2.0, 5.0, 50.0, 70.0), k=1.0) is False
-    with pytest.raises(InputError, match="k 0 of the Balanced policy"):
+    with pytest.raises(InputError, match="Balanced policy: k=0"):
         approves(move, 0)

@@ -49,7 +49,7 @@ def test_a_batch_closes_after_a_pause_or_in_all(times, idle, more):
 
 
 def test_a_batch_cannot_pause_for_longer_than_it_lasts():
-    with pytest.raises(InputError, match="a batch waits 5 ns for another pod and 4 ns in all"):
+    with pytest.raises(InputError, match="batch idle duration is 5 ns and maximum duration is 4 ns"):
         BatchWindow(5, 4)
 
 

@@ -121,7 +121,7 @@ def test_a_request_is_the_containers_and_sidecars_or_the_pods_own():
     with pytest.raises(MetricUnavailable, match="no container 'x'") as missing:
         request_of(two, "cpu", "x")
     assert missing.value.code == "container_not_found"
-    with pytest.raises(MetricUnavailable, match="pod 'p' states no request of memory") as unstated:
+    with pytest.raises(MetricUnavailable, match="pod 'p' has no memory request") as unstated:
         request_of(two, "memory")
     assert unstated.value.code == "missing_request"
 
@@ -492,11 +492,11 @@ def test_what_is_written_is_within_the_bounds(spec, used, with_behavior):
     ("make", "error", "message"),
     [
         (lambda: HorizontalPodAutoscaler(1, 2), InputError, "minReplicas 2 and maxReplicas 1"),
-        (lambda: HorizontalPodAutoscaler(0, 0), InputError, "wanted 0 <= minReplicas"),
+        (lambda: HorizontalPodAutoscaler(0, 0), InputError, "expected 0 <= minReplicas"),
         (lambda: MetricSpec("Pods", "Average", 1), UnknownName, "unknown target type 'Average'"),
-        (lambda: MetricSpec("Pods", "AverageValue", 0), InputError, "target 0; wanted more than 0"),
+        (lambda: MetricSpec("Pods", "AverageValue", 0), InputError, "target is 0; expected a value above 0"),
         (lambda: ScalingPolicy("Pod", 1, 1), UnknownName, "did you mean 'Pods'"),
-        (lambda: ScalingPolicy("Pods", 1, 0), InputError, "wanted a value and a period of more than 0"),
+        (lambda: ScalingPolicy("Pods", 1, 0), InputError, "expected a value and a period above 0"),
         (lambda: ScalingRules(select_policy="Most"), UnknownName, "unknown select policy 'Most'"),
     ],
 )

@@ -122,7 +122,7 @@ def test_bad_histograms():
         lambda: histogram((1, -1, 0)),
         lambda: histogram((1, math.nan, 0)),
     ):
-        with pytest.raises(InputError, match="wanted"):
+        with pytest.raises(InputError, match="expected"):
             make()
 
 
@@ -182,5 +182,5 @@ def test_no_history_is_the_minimum_and_no_upper_bound_but_the_users():
 def test_bad_estimates():
     with pytest.raises(InputError, match="is above maxAllowed"):
         ResourcePolicy(Amounts(2, 2), Amounts(1, 2))
-    with pytest.raises(InputError, match="a pod of 0 containers"):
+    with pytest.raises(InputError, match="containers=0; expected 1 or more"):
         recommend(DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), SampleHistory(0, 0, 0), 0)

@@ -142,10 +142,10 @@ def test_a_simple_change_moves_one_voter():
     ("wrong", "words"),
     [
         ({"voters": ["a", "b", "a"]}, r"\['a'\] more than once"),
-        ({"voters": ["a", ""]}, "without a name"),
-        ({"voters": "ab", "learners": "b"}, "voters and learners at once"),
-        ({"voters": "ab", "learners_next": "c"}, "no outgoing voters"),
-        ({"voters": "ab", "auto_leave": True}, "only a joint membership"),
+        ({"voters": ["a", ""]}, "an empty member ID"),
+        ({"voters": "ab", "learners": "b"}, "cannot be both voters and learners"),
+        ({"voters": "ab", "learners_next": "c"}, "not outgoing voters"),
+        ({"voters": "ab", "auto_leave": True}, "auto_leave requires a joint configuration"),
     ],
 )
 def test_a_membership_that_does_not_fit_together_is_refused(wrong, words):
@@ -179,7 +179,7 @@ def test_appends_in_flight_are_counted_as_a_list_would(size, max_bytes, steps):
 def test_a_full_window_takes_no_more():
     inflights = Inflights(1)
     inflights.add(1, 0)
-    with pytest.raises(InputError, match="unanswered"):
+    with pytest.raises(InputError, match="window full"):
         inflights.add(2, 0)
 
 
@@ -261,14 +261,14 @@ def test_a_log_is_compacted_only_where_a_snapshot_stands_for_it():
     log = log_of([1, 1, 2, 2])
     log.commit_to(4)
     log.applied_to(3, 0)
-    with pytest.raises(InputError, match="newest snapshot ends with 0"):
+    with pytest.raises(InputError, match="latest snapshot ends at index 0"):
         log.compact(2)
-    with pytest.raises(InputError, match="only 3 are applied"):
+    with pytest.raises(InputError, match="ahead of the applied index, 3"):
         log.offer(Snapshot(4, 2, Membership()))
     log.offer(Snapshot(3, 2, Membership()))
     log.compact(2)
     assert (log.base_index, log.base_term, log.last_index, log.term(1), log.term(3)) == (2, 1, 4, None, 2)
-    with pytest.raises(InputError, match="gone already"):
+    with pytest.raises(InputError, match="already compacted"):
         log.compact(2)
 
 
@@ -336,7 +336,7 @@ def test_a_message_holds_as_many_entries_as_fit_and_one_at_least(sizes, limit):
         (Entry(2, 1, "a"), 7),
         (Entry(200, 1, "a"), 8),
         (Entry(2, 1, MembershipChange(())), 6),
-        (Entry(2, 1, MembershipChange((Change("voter", "b"),))), 14),
+        (Entry(2, 1, MembershipChange((Change("voter", "b"),))), 16),
     ],
 )
 def test_an_entry_on_the_wire_says_its_kind_only_where_it_changes_the_membership(entry, size):
@@ -366,7 +366,7 @@ def test_a_store_that_lost_committed_entries_stops_the_member():
     store = MemoryLogStore()
     store.hard_state = store.hard_state._replace(term=3, commit=7)
     hard_state, log = store.load()
-    with pytest.raises(LogConflict, match="entry 7 is committed elsewhere, but the log ends with 0"):
+    with pytest.raises(LogConflict, match="commit index 7 is beyond the last index, 0"):
         Raft("a", "abc", log=log, hard_state=hard_state)
 
 
@@ -382,7 +382,7 @@ def test_patience_differs_between_members_and_draws_and_covers_its_range():
 @pytest.mark.parametrize(
     ("wrong", "words"),
     [
-        ({"election_ticks": 1}, "election_ticks=1 must be more"),
+        ({"election_ticks": 1}, "election_ticks=1, .* expected election_ticks > heartbeat_ticks"),
         ({"heartbeat_ticks": 0}, "heartbeat_ticks=0"),
         ({"max_inflight_messages": 0}, "max_inflight_messages=0"),
         ({"max_inflight_bytes": 10, "max_message_bytes": 20}, "less than one message"),
@@ -395,6 +395,6 @@ def test_a_configuration_that_cannot_work_is_refused(wrong, words):
 
 def test_an_entry_that_is_too_large_is_an_error_and_not_proposed():
     member = Raft("a", "a", config=RaftConfig(max_entry_bytes=3))
-    with pytest.raises(EntryTooLarge, match="4 bytes: at most 3"):
+    with pytest.raises(EntryTooLarge, match="4 bytes: max_entry_bytes is 3"):
         member.propose("abcd")
     assert member.log.last_index == 0

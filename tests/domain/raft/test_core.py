@@ -277,7 +277,7 @@ def test_a_contradicted_tail_is_cut_and_an_old_message_cuts_nothing():
 def test_ready_is_asked_once_before_advance():
     member = elected("a", "abc")
     ready = member.ready()
-    with pytest.raises(StateConflict, match="before advance"):
+    with pytest.raises(StateConflict, match=r"call advance\(\) before the next ready\(\)"):
         member.ready()
     member.advance(ready)
     assert not member.ready().entries

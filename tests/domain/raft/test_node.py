@@ -87,7 +87,7 @@ def test_three_members_replicate_read_and_change():
     assert leader.raft.tracker.membership.voters == {"a", "b"}
     # Its last words came when it was no member any more.
     assert network.refused
-    assert all(told.endswith("_resp from 'c', who is no member: a, b") for told in network.refused)
+    assert all(text.endswith("_resp from 'c': the sender is not a member (members: a, b)") for text in network.refused)
 
 
 @given(writes=st.lists(st.text(max_size=3), min_size=1, max_size=8))
@@ -118,11 +118,11 @@ def heard(**parts):
 @pytest.mark.parametrize(
     ("envelope", "words"),
     [
-        (heard(kind="append", cluster="green"), "append from 'b' is of cluster 'green', but 'a' is of 'blue'"),
-        (heard(kind="append", target="c"), "append from 'b' is for 'c', but came to 'a'"),
-        (heard(kind="vote_resp", source="z"), "vote_resp from 'z', who is no member: a, b, c"),
-        (heard(kind="propose", source="z", entries=(Entry(0, 0, "x"),)), "propose from 'z', who is no member"),
-        (heard(kind="read_index", source="z"), "read_index from 'z', who is no member"),
+        (heard(kind="append", cluster="green"), "append from 'b' belongs to cluster 'green', but 'a' is in 'blue'"),
+        (heard(kind="append", target="c"), "append from 'b' is addressed to 'c', but was delivered to 'a'"),
+        (heard(kind="vote_resp", source="z"), r"vote_resp from 'z': .* not a member \(members: a, b, c\)"),
+        (heard(kind="propose", source="z", entries=(Entry(0, 0, "x"),)), "propose from 'z': .* not a member"),
+        (heard(kind="read_index", source="z"), "read_index from 'z': the sender is not a member"),
     ],
 )
 def test_a_foreign_message_is_refused_and_changes_nothing(envelope, words):
@@ -172,10 +172,10 @@ class Old(MemoryLogStore):
 @pytest.mark.parametrize(
     ("store", "words"),
     [
-        (Failing(), r"stops: its store failed: OSError: \[Errno 28\] No space left on device"),
-        (Old(), "stops: its store failed: ValueError: checksum of block 3 is wrong"),
-        (Forgetful("vote"), "was given term 1 with a vote for 'a', .* and holds term 0 with no vote"),
-        (Forgetful("entries"), "entries up to 1 of term 1 and holds .* entries up to 0 of term 0"),
+        (Failing(), r"stopped: its store failed: OSError: \[Errno 28\] No space left on device"),
+        (Old(), "stopped: its store failed: ValueError: checksum of block 3 is wrong"),
+        (Forgetful("vote"), "expected term 1 with a vote for 'a', .*; found term 0 with no vote"),
+        (Forgetful("entries"), "entries up to 1 of term 1; found .* entries up to 0 of term 0"),
     ],
     ids=["full", "unreadable", "forgets the vote", "forgets entries"],
 )
@@ -184,7 +184,7 @@ def test_a_store_that_fails_or_lies_stops_the_member(store, words):
     with pytest.raises(MemberStopped, match=words):
         node.campaign()
     for ask in (node.tick, node.campaign, lambda: node.propose("x"), lambda: node.read(1)):
-        with pytest.raises(MemberStopped, match="'a' has stopped and answers nothing more: its store"):
+        with pytest.raises(MemberStopped, match="'a' has stopped and serves no requests: its store"):
             ask()
     assert node._machine.done == []
 
@@ -204,23 +204,23 @@ def test_a_member_whose_store_failed_promises_nothing():
 
 def test_a_member_that_lost_committed_entries_stops_when_it_learns_of_them():
     node = Network("abc").nodes["a"]
-    with pytest.raises(MemberStopped, match="entry 7 is committed elsewhere, but the log ends with 0"):
+    with pytest.raises(MemberStopped, match="commit index 7 is beyond the last index, 0"):
         node.receive(heard(kind="heartbeat", commit=7))
 
 
 @pytest.mark.parametrize(
     ("state", "entries", "words"),
     [
-        (HardState(3, "", 0), [Entry(1, 1), Entry(3, 1)], "a gap or out of order behind 0"),
-        (HardState(3, "", 0), [Entry(1, 2), Entry(2, 1)], "entries whose terms fall"),
-        (HardState(3, "", 0), [Entry(1, 4)], "an entry of term 4, but 3 as the newest term"),
-        (HardState(3, "", 2), [Entry(1, 3)], "2 as committed, but entries up to 1 only: some were lost"),
+        (HardState(3, "", 0), [Entry(1, 1), Entry(3, 1)], "missing or unordered entries after index 0"),
+        (HardState(3, "", 0), [Entry(1, 2), Entry(2, 1)], "entries with decreasing terms"),
+        (HardState(3, "", 0), [Entry(1, 4)], "an entry of term 4, but the current term is 3"),
+        (HardState(3, "", 2), [Entry(1, 3)], "commit index 2, but the last index is 1: entries were lost"),
     ],
 )
 def test_a_store_that_holds_what_cannot_be_is_not_started_from(state, entries, words):
     store = MemoryLogStore()
     store.hard_state, store.entries = state, entries
-    with pytest.raises(StoreCorrupted, match=f"member 'a' can't start: its store has .*{words}"):
+    with pytest.raises(StoreCorrupted, match=f"member 'a' cannot start: its store has .*{words}"):
         Network("a", stores={"a": store})
 
 
@@ -233,7 +233,7 @@ def test_a_member_listed_twice_and_nobody_at_all():
     alone = Network("a").nodes["a"]
     with pytest.raises(MembershipError, match="would remove the last voter"):
         alone.raft.apply_change(MembershipChange((Change("remove", "a"),)))
-    with pytest.raises(InputError, match="a cluster needs a name"):
+    with pytest.raises(InputError, match="expected a non-empty cluster name"):
         Network("a", cluster="")
 
 
@@ -247,7 +247,7 @@ def test_a_member_of_an_empty_membership_never_leads():
 
 def test_an_entry_that_is_too_large_is_an_error_and_the_member_goes_on():
     leader = Network("a", max_entry_bytes=3).elected("a")
-    with pytest.raises(EntryTooLarge, match="4 bytes: at most 3"):
+    with pytest.raises(EntryTooLarge, match="4 bytes: max_entry_bytes is 3"):
         leader.propose("four")
     assert leader.propose("two")
 

@@ -42,7 +42,7 @@ def test_overused_nodes_give_until_they_are_at_their_target():
     assert low_node_utilization([full, node(1, schedulable=False)], [20], [50]) == []
     assert low_node_utilization([full, node(1)], [20], [50], number_of_nodes=1) == []
     assert low_node_utilization([node(0), node(1)], [20], [50]) == []
-    with pytest.raises(InputError, match="wanted 0 <= threshold <= target <= 100"):
+    with pytest.raises(InputError, match="expected 0 <= threshold <= target <= 100"):
         low_node_utilization([full], [60], [50])
 
 
@@ -391,18 +391,18 @@ def test_budgets_are_heeded():
     [
         ({"strategies": ["LowNodeUtilisation"]}, UnknownName, "did you mean 'LowNodeUtilization'"),
         ({"strategies": []}, InputError, "no strategies"),
-        ({"thresholds": {"cpu": 120}}, InputError, "thresholds, cpu=120; wanted per cent"),
+        ({"thresholds": {"cpu": 120}}, InputError, "thresholds, cpu=120; expected a percentage"),
         ({"thresholds": {"cpu": 60}, "targets": {"cpu": 50}}, InputError, "of cpu, 60, is above its target 50"),
         ({"thresholds": {"cpu": 6}}, InputError, "thresholds name"),
         ({"period": 0}, InputError, "period"),
-        ({"thresholds": {"cpu": "20"}, "targets": {"cpu": 50}}, InputError, "cpu='20'; wanted per cent"),
+        ({"thresholds": {"cpu": "20"}, "targets": {"cpu": 50}}, InputError, "cpu='20'; expected a percentage"),
         ({"thresholds": {}, "targets": {}}, InputError, "no thresholds"),
-        ({"strategies": "RemoveDuplicates"}, InputError, "strategies: 'RemoveDuplicates'; wanted a list"),
-        ({"number_of_nodes": -1}, InputError, "number_of_nodes=-1; wanted a whole number"),
-        ({"number_of_nodes": None}, InputError, "number_of_nodes=None; wanted a whole number"),
-        ({"deviation": "no"}, InputError, "deviation: 'no'; wanted True or False"),
-        ({"targets": None}, InputError, "targets: None; wanted keys and values"),
-        ({"max_total": -1}, InputError, "max_total=-1; wanted a whole number"),
+        ({"strategies": "RemoveDuplicates"}, InputError, "strategies: 'RemoveDuplicates'; expected a list"),
+        ({"number_of_nodes": -1}, InputError, "number_of_nodes=-1; expected an integer"),
+        ({"number_of_nodes": None}, InputError, "number_of_nodes=None; expected an integer"),
+        ({"deviation": "no"}, InputError, "deviation: 'no'; expected True or False"),
+        ({"targets": None}, InputError, "targets: None; expected a mapping"),
+        ({"max_total": -1}, InputError, "max_total=-1; expected an integer"),
     ],
 )
 def test_what_cannot_be(given, error, message):

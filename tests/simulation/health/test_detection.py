@@ -94,19 +94,19 @@ def test_frames_are_as_the_dictionary_says():
 def test_plots_of_failures_and_detectors():
     run = small_run()
     ax = run.plot.failures()
-    assert ax.get_ylabel() == "nodes"
+    assert ax.get_ylabel() == "Nodes"
     assert max(patch.get_data().values.max() for patch in ax.patches) == 1
     ax = run.plot.detectors()
-    assert ax.get_xlabel() == "after the outage began (s)"
-    assert ax.get_legend().get_texts()[0].get_text() == "LeaseMonitor: 1 of 2 wrong"
+    assert ax.get_xlabel() == "Time since outage start (s)"
+    assert ax.get_legend().get_texts()[0].get_text() == "LeaseMonitor (1 of 2)"
     assert [patch.get_data().values.max() for patch in ax.patches] == [50.0] * 3
 
 
 def test_a_run_in_which_nothing_broke_has_nothing_to_draw():
     run = small_run(faults=(), health=None)
-    with pytest.raises(InputError, match="no node was down or held to be lost; give the Simulation faults"):
+    with pytest.raises(InputError, match=r"no node was down or marked unreachable\. Pass faults to the Simulation"):
         run.plot.failures()
-    with pytest.raises(InputError, match="no node was down; give the Simulation faults such as NodeFailures"):
+    with pytest.raises(InputError, match=r"no node was down\. Pass faults such as NodeFailures to the Simulation"):
         run.plot.detectors()
 
 

@@ -325,21 +325,24 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
 @pytest.mark.parametrize(
     ("table", "message"),
     [
-        ({"kind": "node", "mtbf": "-3d"}, "fault 'node', mtbf: '-3d' is negative; wanted"),
-        ({"kind": "node", "mtbf": 0}, "fault 'node', mtbf: 0 is too short; wanted"),
-        ({"kind": "node", "mtbf": "soon"}, "mtbf: 'soon' is no time span; wanted"),
-        ({"kind": "node", "mtbf": "1d", "repair": "-5m"}, "fault 'node', repair: '-5m' is negative; wanted"),
-        ({"kind": "node", "mtbf": "1d", "shape": -1}, "fault 'node', shape: -1; wanted a Weibull shape"),
-        ({"kind": "slow", "mtbf": "1d", "factor": [5, 2]}, "factor: the least, 5, is above the greatest, 2"),
-        ({"kind": "slow", "mtbf": "1d", "factor": 0.5}, "factor: 0.5; wanted a factor of 1 or more"),
+        ({"kind": "node", "mtbf": "-3d"}, "fault 'node', mtbf: '-3d' is negative; expected"),
+        ({"kind": "node", "mtbf": 0}, "fault 'node', mtbf: 0 is too short; expected"),
+        ({"kind": "node", "mtbf": "soon"}, "mtbf: 'soon' is not a duration; expected"),
+        ({"kind": "node", "mtbf": "1d", "repair": "-5m"}, "fault 'node', repair: '-5m' is negative; expected"),
+        ({"kind": "node", "mtbf": "1d", "shape": -1}, "fault 'node', shape: -1; expected a Weibull shape"),
+        ({"kind": "slow", "mtbf": "1d", "factor": [5, 2]}, "factor: minimum 5 is above maximum 2"),
+        ({"kind": "slow", "mtbf": "1d", "factor": 0.5}, "factor: 0.5; expected a factor of 1 or more"),
         (
             {"kind": "late-heartbeats", "probability": 0.1, "delay": ["60s", "5s"]},
-            "delay: the least, '60s', is above the greatest, '5s'",
+            "delay: minimum '60s' is above maximum '5s'",
         ),
-        ({"kind": "lost-heartbeats", "probability": 1.0}, "probability: 1.0; wanted a probability from 0 to below 1"),
-        ({"kind": "correlated", "mtbf": "1d", "probability": "half"}, "probability: 'half'; wanted a number"),
-        ({"kind": "list", "events": [{"at": "1h"}]}, r"events\[0\]: no 'duration'"),
-        ({"kind": "list", "events": [{"at": 1, "duration": 1}]}, "wanted either a node, or a label and its value"),
+        (
+            {"kind": "lost-heartbeats", "probability": 1.0},
+            "probability: 1.0; expected a probability of at least 0 and less than 1",
+        ),
+        ({"kind": "correlated", "mtbf": "1d", "probability": "half"}, "probability: 'half'; expected a number"),
+        ({"kind": "list", "events": [{"at": "1h"}]}, r"events\[0\]: missing 'duration'"),
+        ({"kind": "list", "events": [{"at": 1, "duration": 1}]}, "expected either a node, or a label and its value"),
         ({"kind": "list", "events": [{"at": 1, "duration": 1, "nod": "a"}]}, "did you mean 'node'"),
         (
             {"kind": "list", "events": [{"at": 1, "duration": 1, "node": "a", "effect": "dwn"}]},
@@ -347,7 +350,7 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
         ),
         (
             {"kind": "list", "events": [{"at": 1, "duration": 1, "node": "a", "effect": "slow"}]},
-            "want an amount, and they alone",
+            "need an amount; other effects take none",
         ),
     ],
 )

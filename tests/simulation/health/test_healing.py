@@ -577,17 +577,20 @@ def test_availability_is_what_could_be_counted_after_every_instant():
     ("make", "message"),
     [
         (lambda: DisruptionBudget(name="b", workload="web", max_unavailable="5 %"), "budget 'b': '5 %' is neither"),
-        (lambda: DisruptionBudget(name="b", workload="web", min_available="-5%"), "budget 'b': '-5%' of a disruption"),
-        (lambda: DisruptionBudget(name="b", workload="web", min_available="110%"), "'110%' .* is more than 100 %"),
-        (lambda: DisruptionBudget(name="b", workload="web"), "budget 'b': wanted min_available or max_unavailable"),
-        (lambda: DisruptionBudget(name="b", min_available=1), "budget 'b': wanted either a workload's name or labels"),
+        (lambda: DisruptionBudget(name="b", workload="web", min_available="-5%"), "budget 'b': .*'-5%' is negative"),
+        (lambda: DisruptionBudget(name="b", workload="web", min_available="110%"), "'110%' is more than 100%"),
+        (lambda: DisruptionBudget(name="b", workload="web"), "budget 'b': expected min_available or max_unavailable"),
+        (
+            lambda: DisruptionBudget(name="b", min_available=1),
+            "budget 'b': expected exactly one of workload and labels",
+        ),
         (lambda: Drain(node="n", at="-1h"), "drain of 'n', at: '-1h' is negative"),
         (lambda: Health(heartbeat=0), "health, heartbeat: 0 is too short"),
-        (lambda: Health(node_eviction_rate=-1), "node_eviction_rate=-1; wanted nodes a second, 0 or more"),
-        (lambda: Health(node_eviction_rate="a"), "node_eviction_rate='a'; wanted nodes a second, 0 or more"),
-        (lambda: Health(budgets=["a"]), "health, budgets: 'a' is no DisruptionBudget"),
-        (lambda: Health(unhealthy_zone_threshold=55), "unhealthy_zone_threshold=55; wanted 0 to 1"),
-        (lambda: Health(move_after=-1), "move_after=-1; wanted a number of restarts, 0 or more"),
+        (lambda: Health(node_eviction_rate=-1), "node_eviction_rate=-1; expected 0 or more nodes per second"),
+        (lambda: Health(node_eviction_rate="a"), "node_eviction_rate='a'; expected 0 or more nodes per second"),
+        (lambda: Health(budgets=["a"]), "health, budgets: 'a' is not a DisruptionBudget"),
+        (lambda: Health(unhealthy_zone_threshold=55), "unhealthy_zone_threshold=55; expected 0 to 1"),
+        (lambda: Health(move_after=-1), "move_after=-1; expected a number of restarts, 0 or more"),
     ],
 )
 def test_settings_that_cant_be_meant_are_refused(make, message):
@@ -608,7 +611,7 @@ def test_settings_that_cant_be_meant_are_refused(make, message):
         ([], Health(probes={"wab": Probes()}), UnknownName, "unknown workload 'wab'; did you mean 'web'"),
         (
             [], Health(probes={"web": Probes(startup=Probe(ProbeKind.STARTUP, period_seconds=1))}), InputError,
-            "its startup probe kills every container after 2 s, but it answers after 20 s",
+            "the startup probe kills every container after 2 s, but the application responds only after 20 s",
         ),
     ],
 )  # fmt: skip

@@ -375,7 +375,7 @@ def test_backoff_doubles_and_is_forgotten():
     assert backoff.record_failure("g", 30_000 * S) == 30_300 * S
     backoff.record_success("g")
     assert not backoff.is_backed_off("g", 30_001 * S)
-    with pytest.raises(InputError, match="a back-off from 0"):
+    with pytest.raises(InputError, match="backoff from 0"):
         GroupBackoff(0)
 
 
@@ -577,7 +577,7 @@ def test_taints_labels_and_daemon_sets_are_seen_before_a_node_is_there():
     assert pods.loc[["learns-0", "learns-1"], "node"].tolist() == ["ml-0", "ml-1"]
     assert pods["node"].isna().sum() == 1  # plain, which tolerates nothing
     big = DaemonSet("big", {"cpu": "5", "memory": "1Gi"})
-    with pytest.raises(InputError, match=r"node group 'home': instance type 'four' is too small for daemon set 'big'"):
+    with pytest.raises(InputError, match=r"node group 'home': instance type 'four' is too small for DaemonSet 'big'"):
         simulated(groups, [big])
 
 
@@ -702,27 +702,29 @@ def test_nodes_join_in_stretches_as_they_would_have_one_by_one(monkeypatch, ever
     ("given", "error", "message"),
     [
         ({"expander": "least-wast"}, UnknownName, r"unknown expander 'least-wast'; did you mean 'least-waste'"),
-        ({"expander": "priority"}, InputError, "without priorities"),
-        ({"expander": "priority", "priorities": {"high": []}}, InputError, "priority 'high'; wanted a whole number"),
-        ({"expander": "priority", "priorities": {1: ["("]}}, InputError, r"'\(' is no regular expression"),
+        ({"expander": "priority"}, InputError, "needs priorities"),
+        ({"expander": "priority", "priorities": {"high": []}}, InputError, "priority 'high'; expected an integer"),
+        ({"expander": "priority", "priorities": {1: ["("]}}, InputError, r"'\(' is not a valid regular expression"),
         ({"scan_interval": 0}, InputError, "scan_interval"),
-        ({"utilization_threshold": 1.5}, InputError, "utilization_threshold=1.5; wanted 0 to 1"),
-        ({"max_nodes_total": -1}, InputError, "max_nodes_total=-1; wanted a whole number"),
+        ({"utilization_threshold": 1.5}, InputError, "utilization_threshold=1.5; expected a number from 0 to 1"),
+        ({"max_nodes_total": -1}, InputError, "max_nodes_total=-1; expected an integer"),
         ({"groups": []}, InputError, "no node groups"),
         ({"groups": NodeGroup(name="web", instance_type=FOUR)}, InputError,
-         "groups: a single NodeGroup; wanted a list of NodeGroups"),
+         "groups: a single NodeGroup; expected a list of NodeGroups"),
         ({"expander": "priority", "priorities": {1: "spot-.*"}}, InputError,
-         "priority 1: 'spot-.*'; wanted a list of regular expressions"),
-        ({"expander": "priority", "priorities": {1: [3]}}, InputError, "priority 1 holds 3; wanted a list of regular"),
-        ({"expander": "priority", "priorities": {"--1": ["a"]}}, InputError, "'--1'; wanted a whole number"),
-        ({"expander": "priority", "priorities": ["spot"]}, InputError, r"priorities: \['spot'\]; wanted keys and"),
-        ({"expander": None}, InputError, "expander: None; wanted a list of some of least-waste, "),
-        ({"expander": []}, InputError, "no expander; wanted some of least-waste, "),
-        ({"expendable_pods_priority_cutoff": "low"}, InputError, "cutoff is 'low'; wanted a whole number"),
-        ({"scale_down": "off"}, InputError, "autoscaler 'cluster-autoscaler': scale_down: 'off'; wanted True or False"),
-        ({"name": 3}, InputError, "name: 3; wanted a text"),
-        ({"max_unready_percent": "45%"}, InputError, "max_unready_percent='45%'; wanted 0 to 100"),
-        ({"ok_unready": -1}, InputError, "ok_unready=-1; wanted a whole number"),
+         "priority 1: 'spot-.*'; expected a list of regular expressions"),
+        ({"expander": "priority", "priorities": {1: [3]}}, InputError,
+         "priority 1 contains 3; expected a list of regular"),
+        ({"expander": "priority", "priorities": {"--1": ["a"]}}, InputError, "'--1'; expected an integer"),
+        ({"expander": "priority", "priorities": ["spot"]}, InputError, r"priorities: \['spot'\]; expected a mapping"),
+        ({"expander": None}, InputError, "expander: None; expected a list of names from least-waste, "),
+        ({"expander": []}, InputError, "expander is empty; expected names from least-waste, "),
+        ({"expendable_pods_priority_cutoff": "low"}, InputError, "cutoff is 'low'; expected an integer"),
+        ({"scale_down": "off"}, InputError,
+         "autoscaler 'cluster-autoscaler': scale_down: 'off'; expected True or False"),
+        ({"name": 3}, InputError, "name: 3; expected a string"),
+        ({"max_unready_percent": "45%"}, InputError, "max_unready_percent='45%'; expected a number from 0 to 100"),
+        ({"ok_unready": -1}, InputError, "ok_unready=-1; expected an integer"),
         ({"groups": [{"name": "a", "instance_type": "general-3"}]}, InputError, "did you mean .general-"),
         ({"groups": [{"name": "a", "instance_type": "general-4", "min_size": 3, "max_size": 2}]}, InputError,
          "group 'a': .*min_size=3 is above max_size=2"),
@@ -737,10 +739,10 @@ def test_what_does_not_suit_the_cluster():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=2)]
     autoscaler = ClusterAutoscaler(groups=groups)
     app = Deployment("app", ONE_CORE)
-    with pytest.raises(InputError, match="'web': the cluster has 0 nodes with its label node-group; wanted 2 to 10"):
+    with pytest.raises(InputError, match=r"'web': the cluster has 0 nodes with .* node-group label; expected 2 to 10"):
         k8slab.Simulation(k8slab.Cluster.synthetic(2), app, autoscalers=[autoscaler]).run("1m")
     two = [autoscaler, ClusterAutoscaler(groups=groups, name="other")]
-    with pytest.raises(InputError, match="2 autoscalers of nodes; wanted one"):
+    with pytest.raises(InputError, match="2 node autoscalers; expected one"):
         k8slab.Simulation(cluster_of(groups), app, autoscalers=two).run("1m")
 
 
@@ -816,7 +818,7 @@ def test_a_node_taken_away_while_it_was_down_is_held_lost_no_longer():
         ("scale-down", "web-0"), ("scale-down-failed", "web-0"), ("scale-down-empty", "web-0"), ("removed", "web-0"),
     ]  # fmt: skip
     assert run.metrics["unavailable_mean"][0] < 1.0
-    (held,) = [patch for patch in run.plot.failures().patches if patch.get_label() == "held lost"]
+    (held,) = [patch for patch in run.plot.failures().patches if patch.get_label() == "marked unreachable"]
     assert held.get_data().values.tolist() == [0, 1, 0]
     assert re.fullmatch(r"<Run kube-default: 2h of \d+ to 3 nodes, \d+ pods arrived>", repr(run))
     plt.close("all")
@@ -838,7 +840,7 @@ def test_a_picture_of_many_groups_keeps_the_largest_apart():
     ax = run.plot.node_groups()
     names = [text.get_text() for text in ax.get_legend().get_texts()]
     # One never had a node.
-    assert names == ["g4", "g5", "g6", "g7", "g8", "g9", "g10", "3 smaller ones"]
+    assert names == ["g4", "g5", "g6", "g7", "g8", "g9", "g10", "other groups (3)"]
     assert max(patch.get_data().values.max() for patch in ax.patches) == 55
     assert [patch.get_facecolor() for patch in ax.patches].count(ax.patches[0].get_facecolor()) == 1
     plt.close("all")

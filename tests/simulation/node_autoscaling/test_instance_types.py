@@ -68,30 +68,30 @@ def test_what_is_saved_is_there_to_be_edited(tmp_path):
         assert groups[0].node_taints() == groups[1].node_taints()
         for key in ("family", "price_per_hour", "labels", "launch_failure", "limit"):
             assert getattr(read, key) == getattr(one, key), (one, key)
-    with pytest.raises(InputError, match=r"types\.toml': wanted a \.csv file"):
+    with pytest.raises(InputError, match=r"types\.toml': expected a \.csv file"):
         again.save(tmp_path / "types.toml")
     strange = InstanceType(name="x", resources={"cpu": 1, "memory": 1}, price_per_hour=1, boot=Exponential("60s"))
-    with pytest.raises(InputError, match=r"instance type 'x': boot=Exponential.*a time span or a LogNormal"):
+    with pytest.raises(InputError, match=r"instance type 'x': .*boot=Exponential.*a duration or a LogNormal"):
         InstanceCatalogue([strange]).save(file)
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("a,4,16Gi,,,,,,", r"line 2: instance type 'a' has no price_per_hour; wanted a number, 0 or more"),
-        ("a,4,16Gi,-1,,,,,", r"line 2: instance type 'a': price_per_hour=-1.0; wanted a number, 0 or more"),
-        ("a,4,16Gi,cheap,,,,,", r"line 2: instance type 'a', price_per_hour: 'cheap' can't be read"),
-        ("a,4,16Gx,1,,,,,", r"line 2, column memory: '16Gx' is no quantity"),
-        ("a,4,16Gi,nan,,,,,", r"price_per_hour=nan; wanted a number"),
-        ("a,,16Gi,1,,,,,", r"line 2: instance type 'a': no cpu"),
+        ("a,4,16Gi,,,,,,", r"line 2: instance type 'a' has no price_per_hour; expected a number, 0 or more"),
+        ("a,4,16Gi,-1,,,,,", r"line 2: instance type 'a': price_per_hour=-1.0; expected a number, 0 or more"),
+        ("a,4,16Gi,cheap,,,,,", r"line 2: instance type 'a', price_per_hour: cannot parse 'cheap'"),
+        ("a,4,16Gx,1,,,,,", r"line 2, column memory: '16Gx' is not a quantity"),
+        ("a,4,16Gi,nan,,,,,", r"price_per_hour=nan; expected a number"),
+        ("a,,16Gi,1,,,,,", r"line 2: instance type 'a': resources has no cpu"),
         ("a,4,16Gi,1,soon,,,,", r"line 2: .*'soon'"),
-        ("a,4,16Gi,1,,,-1,,", r"limit=-1; wanted a whole number, 0 or more"),
-        ("a,4,16Gi,1,,,,,gpu:Never", r"taint 'gpu:Never'; wanted key=value:Effect"),
-        (",4,16Gi,1,,,,,", r"line 2: no instance_type"),
-        ("a,0,16Gi,1,,,,,", r"line 2: instance type 'a': cpu='0'; wanted more than 0"),
-        ("a,4,16Gi,1,,,,spot,", r"line 2: instance type 'a', labels: 'spot'; wanted key=value"),
+        ("a,4,16Gi,1,,,-1,,", r"limit=-1; expected an integer, 0 or more"),
+        ("a,4,16Gi,1,,,,,gpu:Never", r"taint 'gpu:Never'; expected key=value:Effect"),
+        (",4,16Gi,1,,,,,", r"line 2: instance_type is empty"),
+        ("a,0,16Gi,1,,,,,", r"line 2: instance type 'a': cpu='0'; expected more than 0"),
+        ("a,4,16Gi,1,,,,spot,", r"line 2: instance type 'a', labels: 'spot'; expected key=value"),
         ("a,4,16Gi,1,,,,,\na,4,16Gi,1,,,,,", r"two instance types are named 'a'"),
-        ("", r"no instance types; wanted at least one"),
+        ("", r"no instance types; expected at least one"),
     ],
 )
 def test_a_bad_row_is_told_with_its_line(tmp_path, text, message):
@@ -104,13 +104,13 @@ def test_a_bad_row_is_told_with_its_line(tmp_path, text, message):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (TABLE + "resources = {cpu = 1, memory = 1}", r"\[\[instance_type\]\] 'a': no price_per_hour"),
+        (TABLE + "resources = {cpu = 1, memory = 1}", r"\[\[instance_type\]\] 'a': price_per_hour is missing"),
         (TABLE + "price = 1", r"unknown key 'price'; did you mean 'price_per_hour'"),
         ("[[instances]]\nname = 1", r"unknown key 'instances'; did you mean 'instance_type'"),
         ("x =", r"not TOML"),
         (
             TABLE + 'price_per_hour = 1\nresources = {cpu = 1, memory = 1}\nboot = {kind = "slow"}',
-            r"boot: kind='slow'; wanted one of fixed",
+            r"boot: kind='slow'; expected one of fixed",
         ),
     ],
 )
@@ -136,7 +136,7 @@ def test_columns_and_files_that_are_none(tmp_path):
         InstanceCatalogue.load(file)
     with pytest.raises(InputError, match="no such file"):
         InstanceCatalogue.load(tmp_path / "none.csv")
-    with pytest.raises(InputError, match=r"wanted a name that ends in \.csv"):
+    with pytest.raises(InputError, match=r"expected a name that ends in \.csv"):
         InstanceCatalogue.load(__file__)
 
 
@@ -145,17 +145,17 @@ def test_columns_and_files_that_are_none(tmp_path):
     [
         ({"min_size": 5, "max_size": 3}, "node group 'g': min_size=5 is above max_size=3"),
         ({"initial": 11}, "initial=11 is not within min_size=0 and max_size=10"),
-        ({"max_size": 0}, "max_size=0; wanted a whole number, 1 or more"),
-        ({"utilization_threshold": 2}, "utilization_threshold=2; wanted a number from 0 to 1"),
-        ({"all_or_nothing": True, "initial": 3}, "all or nothing, but initial=3; wanted 0 or 10"),
-        ({"instance_type": "small"}, "instance_type='small'; wanted an InstanceType"),
-        ({"unneeded_time": "soon"}, "node group 'g': unneeded_time: 'soon' is no time span"),
-        ({"labels": {"team": 1}}, "node group 'g': labels: 'team'=1; wanted texts"),
-        ({"labels": "team=a"}, "node group 'g': labels: 'team=a'; wanted keys and values"),
-        ({"taints": None}, "node group 'g': taints: None; wanted a list of texts"),
-        ({"all_or_nothing": "no"}, "node group 'g': all_or_nothing: 'no'; wanted True or False"),
-        ({"zone": ["a", "b"]}, r"node group 'g': zone: \['a', 'b'\]; wanted a text"),
-        ({"unneeded_time": ""}, "node group 'g': unneeded_time: '' is no time span"),
+        ({"max_size": 0}, "max_size=0; expected an integer, 1 or more"),
+        ({"utilization_threshold": 2}, "utilization_threshold=2; expected a number from 0 to 1"),
+        ({"all_or_nothing": True, "initial": 3}, "initial=3 with all_or_nothing; expected 0 or 10"),
+        ({"instance_type": "small"}, "instance_type='small'; expected an InstanceType"),
+        ({"unneeded_time": "soon"}, "node group 'g': unneeded_time: 'soon' is not a duration"),
+        ({"labels": {"team": 1}}, "node group 'g': labels: 'team'=1; expected strings"),
+        ({"labels": "team=a"}, "node group 'g': labels: 'team=a'; expected a mapping"),
+        ({"taints": None}, "node group 'g': taints: None; expected a list of strings"),
+        ({"all_or_nothing": "no"}, "node group 'g': all_or_nothing: 'no'; expected True or False"),
+        ({"zone": ["a", "b"]}, r"node group 'g': zone: \['a', 'b'\]; expected a string"),
+        ({"unneeded_time": ""}, "node group 'g': unneeded_time: '' is not a duration"),
     ],
 )
 def test_a_group_that_cannot_be(given, message):
@@ -166,12 +166,12 @@ def test_a_group_that_cannot_be(given, message):
 @pytest.mark.parametrize(
     ("make", "error", "message"),
     [
-        (lambda: dataclasses.replace(SMALL, resources=None), InputError, "resources: None; wanted keys and values"),
-        (lambda: dataclasses.replace(SMALL, boot=[60]), InputError, r"'small', boot: \[60\] is no distribution"),
-        (lambda: dataclasses.replace(SMALL, boot="soon"), InputError, "instance type 'small', boot: .*no time span"),
+        (lambda: dataclasses.replace(SMALL, resources=None), InputError, "resources: None; expected a mapping"),
+        (lambda: dataclasses.replace(SMALL, boot=[60]), InputError, r"'small', boot: \[60\] is not a distribution"),
+        (lambda: dataclasses.replace(SMALL, boot="soon"), InputError, "instance type 'small', boot: .*not a duration"),
         (lambda: cluster_of(NodeGroup(name="g", instance_type=SMALL)), InputError, "groups: a single NodeGroup"),
-        (lambda: InstanceCatalogue(["small"]), InputError, "types holds 'small'; wanted a list of InstanceTypes"),
-        (lambda: InstanceCatalogue.load(None), InputError, "cannot read the catalogue None: wanted a file's name"),
+        (lambda: InstanceCatalogue(["small"]), InputError, "types contains 'small'; expected a list of InstanceTypes"),
+        (lambda: InstanceCatalogue.load(None), InputError, "cannot read the catalogue None: expected a file path"),
         (lambda: InstanceCatalogue([SMALL]).save("/no/such/folder/types.csv"), OutputError,
          "cannot write the catalogue to '/no/such/folder/types.csv': No such file or directory"),
     ],
@@ -199,5 +199,5 @@ def test_the_cluster_of_groups():
     with pytest.raises(InputError, match="two node groups are named 'web'"):
         cluster_of([groups[0], groups[0]])
     assert len(cluster_of([NodeGroup(name="web", instance_type=SMALL)])) == 0
-    with pytest.raises(InputError, match="with it 3 of instance type 'gpu' are there from the start, of 2"):
+    with pytest.raises(InputError, match="start with 3 nodes of instance type 'gpu', above its limit of 2"):
         cluster_of([NodeGroup(name="ml", instance_type=gpu, initial=3)])

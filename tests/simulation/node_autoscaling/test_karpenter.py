@@ -207,7 +207,7 @@ def test_daemon_sets_are_counted_in_and_a_type_too_small_for_one_is_an_error():
     run = simulated({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
     assert [group for group, in steps(run, "group", actions=["scale-up"])] == ["default.eight"]
     big = DaemonSet("big", {"cpu": "3", "memory": "1Gi"})
-    with pytest.raises(InputError, match=r"'default.two': instance type 'two' is too small for daemon set 'big'"):
+    with pytest.raises(InputError, match=r"'default.two': instance type 'two' is too small for DaemonSet 'big'"):
         simulated({}, [big])
 
 
@@ -621,29 +621,30 @@ def test_nodes_that_fail_and_nodes_that_come_live_together():
          "unknown consolidation policy 'WhenUnderutilized'; did you mean 'WhenEmptyOrUnderutilized'"),
         ({"consolidate_after": "soon"}, InputError, "node pool 'default': consolidate_after"),
         ({"expire_after": 0}, InputError, "node pool 'default': expire_after"),
-        ({"weight": 101}, InputError, "weight=101; wanted a whole number from 0 to 100"),
-        ({"balanced_k": 0, "consolidation_policy": "Balanced"}, InputError, "balanced_k=0; wanted a number above 0"),
-        ({"balanced_k": 3}, InputError, "balanced_k=3 without consolidation_policy='Balanced'"),
+        ({"weight": 101}, InputError, "weight=101; expected an integer from 0 to 100"),
+        ({"balanced_k": 0, "consolidation_policy": "Balanced"}, InputError, "balanced_k=0; expected a number above 0"),
+        ({"balanced_k": 3}, InputError, "balanced_k=3 requires consolidation_policy='Balanced'"),
         ({"limits": {"cpu": -1}}, InputError, "limits, cpu"),
         ({"budgets": [{"nodes": "1O%"}]}, InputError, "node pool 'default': budget of '1O%' nodes"),
         ({"budgets": [{"nodes": "1", "schedule": "@dayly", "duration": "1h"}]}, InputError,
-         "schedule '@dayly': found 1 fields; wanted five"),
+         "schedule '@dayly': found 1 fields; expected five"),
         ({"budgets": [{"nodes": "1", "schedule": "0 25 * * *", "duration": "1h"}]}, InputError,
-         "hour: '25' is out of order or of range"),
-        ({"budgets": [{"nodes": "1", "schedule": "@daily"}]}, InputError, "wanted both or neither"),
+         "hour: '25' is reversed or out of range"),
+        ({"budgets": [{"nodes": "1", "schedule": "@daily"}]}, InputError,
+         "expected both schedule and duration, or neither"),
         ({"budgets": [{"reasons": ["Emtpy"]}]}, UnknownName, "unknown reason 'Emtpy'; did you mean 'Empty'"),
         ({"budgets": [{"node": "1"}]}, UnknownName, "unknown key 'node'; did you mean 'nodes'"),
-        ({"budgets": ["10%"]}, InputError, "budgets holds '10%'; wanted a NodeBudget or its keys and values"),
-        ({"budgets": {"nodes": "10%"}}, InputError, "budgets: {'nodes': '10%'}; wanted a list of NodeBudgets"),
-        ({"budgets": [{"nodes": "-1"}]}, InputError, "budget of '-1' nodes: wanted 0 or more"),
-        ({"budgets": [{"nodes": "110%"}]}, InputError, "budget of '110%' nodes: wanted 0 or more"),
-        ({"budgets": [{"reasons": "Empty"}]}, InputError, "reasons: 'Empty'; wanted a list"),
-        ({"instance_types": "general-4"}, InputError, "instance_types: 'general-4'; wanted a list"),
-        ({"zones": "eu-1"}, InputError, "zones: 'eu-1'; wanted a list"),
-        ({"zones": [3]}, InputError, "node pool 'default': zones holds 3; wanted a list of their names"),
-        ({"initial": 3}, InputError, "'default': initial: 3; wanted keys and values such as {'general-4': 2}"),
-        ({"initial": {"general-4": "2"}}, InputError, "initial, general-4 is '2'; wanted a whole number from 0"),
-        ({"limits": ["cpu"]}, InputError, r"limits: \['cpu'\]; wanted keys and values"),
+        ({"budgets": ["10%"]}, InputError, "budgets contains '10%'; expected a NodeBudget or a mapping"),
+        ({"budgets": {"nodes": "10%"}}, InputError, "budgets: {'nodes': '10%'}; expected a list of NodeBudgets"),
+        ({"budgets": [{"nodes": "-1"}]}, InputError, "budget of '-1' nodes: expected 0 or more"),
+        ({"budgets": [{"nodes": "110%"}]}, InputError, "budget of '110%' nodes: expected 0 or more"),
+        ({"budgets": [{"reasons": "Empty"}]}, InputError, "reasons: 'Empty'; expected a list"),
+        ({"instance_types": "general-4"}, InputError, "instance_types: 'general-4'; expected a list"),
+        ({"zones": "eu-1"}, InputError, "zones: 'eu-1'; expected a list"),
+        ({"zones": [3]}, InputError, "node pool 'default': zones contains 3; expected a list of zone names"),
+        ({"initial": 3}, InputError, "'default': initial: 3; expected a mapping such as {'general-4': 2}"),
+        ({"initial": {"general-4": "2"}}, InputError, "initial, general-4 is '2'; expected an integer from 0"),
+        ({"limits": ["cpu"]}, InputError, r"limits: \['cpu'\]; expected a mapping"),
     ],
 )  # fmt: skip
 def test_what_a_node_pool_cannot_be(given, error, message):
@@ -655,19 +656,20 @@ def test_what_a_node_pool_cannot_be(given, error, message):
     ("given", "error", "message"),
     [
         ({"node_pools": []}, InputError, "autoscaler 'karpenter': no node pools"),
-        ({"node_pools": NodePool()}, InputError, "node_pools: a single NodePool; wanted a list of NodePools"),
+        ({"node_pools": NodePool()}, InputError, "node_pools: a single NodePool; expected a list of NodePools"),
         ({"node_pools": [NodePool(), NodePool()]}, InputError, "two node pools are named 'default'"),
         ({"node_pools": [{"nam": "a"}]}, UnknownName, "unknown key 'nam'; did you mean 'name'"),
-        ({"node_pools": ["default"]}, InputError, "node_pools holds 'default'; wanted a NodePool"),
+        ({"node_pools": ["default"]}, InputError, "node_pools contains 'default'; expected a NodePool"),
         ({"node_pools": [{"instance_types": ["general-3"]}]}, InputError, "did you mean .general-"),
         ({"node_pools": [{"initial": {"general-5": 1}}]}, InputError,
          "node pool 'default': .*unknown instance type 'general-5'"),
-        ({"node_pools": [{"taints": 3}]}, InputError, "taints: 3; wanted a list of texts such as \"key=value:NoSch"),
-        ({"evict_bare_pods": "no"}, InputError, "evict_bare_pods: 'no'; wanted True or False"),
+        ({"node_pools": [{"taints": 3}]}, InputError,
+         'taints: 3; expected a list of strings such as "key=value:NoSchedule"'),
+        ({"evict_bare_pods": "no"}, InputError, "evict_bare_pods: 'no'; expected True or False"),
         ({"batch_idle": "20s"}, InputError, "batch_idle='20s' is above batch_max='10s'"),
         ({"poll": 0}, InputError, "poll"),
         ({"preference_policy": "ignore"}, UnknownName, "preference policy 'ignore'; did you mean 'Ignore'"),
-        ({"starts": "monday"}, InputError, "starts='monday'; wanted a date such as"),
+        ({"starts": "monday"}, InputError, "starts='monday'; expected a date such as"),
     ],
 )  # fmt: skip
 def test_what_karpenter_cannot_be(given, error, message):
@@ -700,5 +702,5 @@ def test_a_scenario_file_may_have_one():
 
 def test_karpenter_and_cluster_autoscaler_do_not_share_a_cluster():
     two = [Karpenter(node_pools=[{"initial": {"general-4": 1}}]), Karpenter(name="other")]
-    with pytest.raises(InputError, match="2 autoscalers of nodes; wanted one"):
+    with pytest.raises(InputError, match="2 node autoscalers; expected one"):
         k8slab.Simulation(cluster_of(two[0].groups), Deployment("app", ONE_CORE), autoscalers=two).run("1m")

@@ -119,12 +119,12 @@ def test_pictures_can_be_drawn():
     ]
     done = run(both, [deployment(), deployment("api")], "4h")
     figure = done.plot.autoscaling()
-    assert [ax.get_ylabel() for ax in figure.axes] == ["pods", "CPU (% of requests)", "memory (% of requests)"]
+    assert [ax.get_ylabel() for ax in figure.axes] == ["Replicas", "CPU (% of requests)", "Memory (% of requests)"]
     assert figure.axes[0].get_title(loc="left") == "Autoscaler web"
     done.plot.autoscaling("api")
     with pytest.raises(UnknownName, match="unknown autoscaler 'apy'; did you mean 'api'"):
         done.plot.autoscaling("apy")
-    with pytest.raises(InputError, match="has no autoscaler"):
+    with pytest.raises(InputError, match="has no pod autoscaler"):
         run(until="1m").plot.autoscaling()
     plt.close("all")
 
@@ -176,45 +176,46 @@ def test_those_with_the_same_flags_are_one_loop():
     [
         (lambda: HorizontalAutoscaler("web", 5, 2), "autoscaler 'web': min_replicas=5 is above max_replicas=2"),
         (lambda: ThresholdAutoscaler("web", 5, 2, name="t"), "autoscaler 't': min_replicas=5 is above max_replicas=2"),
-        (lambda: HorizontalAutoscaler("web", -1), "min_replicas=-1; wanted a whole number, 0 or more"),
+        (lambda: HorizontalAutoscaler("web", -1), "min_replicas=-1; expected an integer, 0 or more"),
         (lambda: HorizontalAutoscaler("web", 0, 2), "min_replicas=0 needs an Object or External metric"),
-        (lambda: HorizontalAutoscaler("web", metrics=[]), "autoscaler 'web': no metrics; wanted at least one"),
+        (lambda: HorizontalAutoscaler("web", metrics=[]), "autoscaler 'web': metrics is empty; expected at least one"),
         (lambda: HorizontalAutoscaler("web", metrics=[{"kind": "Resorce", "utilization": 5}]),
          "autoscaler 'web': unknown metric kind 'Resorce'; did you mean 'Resource'"),
         (lambda: HorizontalAutoscaler("web", metrics=[{"utilisation": 5}]),
          "unknown key 'utilisation'; did you mean 'utilization'"),
-        (lambda: Metric(), "a Resource metric with no target; wanted exactly one of utilization, average"),
-        (lambda: Metric(kind="Pods", name="x", source=1, value=5), "a Pods metric with value=5; wanted exactly one of"),
-        (lambda: Metric(kind="Pods", average=5), "name='' and source=None; wanted both"),
-        (lambda: Metric(utilization=0), "target 0; wanted more than 0"),
-        (lambda: Metric(utilization=60.5), "utilization=60.5; wanted a whole number of per cent"),
+        (lambda: Metric(), "Resource metric: got no target; expected exactly one of utilization, average"),
+        (lambda: Metric(kind="Pods", name="x", source=1, value=5), "Pods metric: got value=5; expected exactly one of"),
+        (lambda: Metric(kind="Pods", average=5), "name='', source=None; both are required"),
+        (lambda: Metric(utilization=0), "target is 0; expected a value above 0"),
+        (lambda: Metric(utilization=60.5), "utilization=60.5; expected a whole percentage"),
         (lambda: HorizontalAutoscaler("web", scale_up={"select": "Most"}), "unknown select policy 'Most'"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"window": "2h"}), "window='2h'; wanted 0s to 1h"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"window": "1.5s"}), "wanted whole seconds"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"tolerance": -1}), "tolerance=-1; wanted a fraction"),
+        (lambda: HorizontalAutoscaler("web", scale_up={"window": "2h"}), "window='2h'; expected 0s to 1h"),
+        (lambda: HorizontalAutoscaler("web", scale_up={"window": "1.5s"}), "expected whole seconds"),
+        (lambda: HorizontalAutoscaler("web", scale_up={"tolerance": -1}), "tolerance=-1; expected a fraction"),
         (lambda: HorizontalAutoscaler("web", scale_up={"policies": [Policy(type="Pod", value=1, period=9)]}),
          "unknown scaling policy type 'Pod'; did you mean 'Pods'"),
         (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": 1, "period": "1h"}]}),
-         "period='1h'; wanted 1s to 30m"),
+         "period='1h'; expected 1s to 30m"),
         (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods"}]}), "policies: .*missing"),
-        (lambda: HorizontalAutoscaler("web", scale_up=3), "scale_up: 3; wanted a ScalingBehavior or its keys"),
+        (lambda: HorizontalAutoscaler("web", scale_up=3), "scale_up: 3; expected a ScalingBehavior or a mapping"),
         (lambda: AutoscalerFlags(period="-15s"), "flags, period: '-15s' is negative"),
         (lambda: AutoscalerFlags(tolerance=-0.1), "flags: tolerance=-0.1"),
-        (lambda: ThresholdAutoscaler("web", target_cpu=0), "target_cpu=0; wanted per cent above 0"),
-        (lambda: ThresholdAutoscaler("web", target_cpu="70"), "target_cpu='70'; wanted per cent above 0"),
-        (lambda: ThresholdAutoscaler(3), "deployment: 3; wanted a text"),
-        (lambda: AutoscalerFlags(tolerance="0.1"), "flags: tolerance='0.1'; wanted a fraction"),
-        (lambda: HorizontalAutoscaler("web", metrics=Metric(utilization=5)), "metrics: a single Metric; wanted a list"),
+        (lambda: ThresholdAutoscaler("web", target_cpu=0), "target_cpu=0; expected a percentage above 0"),
+        (lambda: ThresholdAutoscaler("web", target_cpu="70"), "target_cpu='70'; expected a percentage above 0"),
+        (lambda: ThresholdAutoscaler(3), "deployment: 3; expected a string"),
+        (lambda: AutoscalerFlags(tolerance="0.1"), "flags: tolerance='0.1'; expected a fraction"),
+        (lambda: HorizontalAutoscaler("web", metrics=Metric(utilization=5)),
+         "metrics: a single Metric; expected a list"),
         (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": "1", "period": 9}]}),
-         "policy Pods: value is '1'; wanted a whole number"),
-        (lambda: run([HorizontalAutoscaler("web", scale_up={"policies": []})]), "policies=.*; wanted one at least"),
-        (lambda: Metric(utilization=float("nan")), "utilization=nan; wanted a whole number of per cent"),
-        (lambda: Series(1, swing=2), "series: swing=2; wanted a number from 0 to 1"),
-        (lambda: Series(-1), "series: mean=-1; wanted 0 or more"),
+         "policy Pods: value is '1'; expected an integer"),
+        (lambda: run([HorizontalAutoscaler("web", scale_up={"policies": []})]), "policies=.*; expected at least one"),
+        (lambda: Metric(utilization=float("nan")), "utilization=nan; expected a whole percentage"),
+        (lambda: Series(1, swing=2), "series: swing=2; expected a number from 0 to 1"),
+        (lambda: Series(-1), "series: mean=-1; expected 0 or more"),
         (lambda: run([HorizontalAutoscaler("wep")]), "deployment 'wep'; did you mean 'web'.*In autoscaler 'wep'"),
         (lambda: run([HorizontalAutoscaler("web")] * 2), "two autoscalers are named 'web'"),
-        (lambda: run(["web"]), "autoscalers holds a str; wanted HorizontalAutoscaler or"),
-        (lambda: run(HorizontalAutoscaler("web")), "autoscalers: a single HorizontalAutoscaler; wanted a list"),
+        (lambda: run(["web"]), "autoscalers contains a str; expected HorizontalAutoscaler, .* or"),
+        (lambda: run(HorizontalAutoscaler("web")), "autoscalers: a single HorizontalAutoscaler; expected a list"),
     ],
 )  # fmt: skip
 def test_bad_input_is_named(make, message):
@@ -224,7 +225,7 @@ def test_bad_input_is_named(make, message):
 
 def test_a_source_that_gives_no_number_is_named():
     broken = Metric(kind="External", name="jobs", average=1, source=lambda now_ns: float("nan"))
-    with pytest.raises(PluginError, match="the source of metric 'web/jobs' gave nan; wanted a number"):
+    with pytest.raises(PluginError, match="the source of metric 'web/jobs' returned nan; expected a number"):
         run([HorizontalAutoscaler("web", metrics=[broken])])
 
 

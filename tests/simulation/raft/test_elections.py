@@ -202,8 +202,8 @@ def test_frames_have_a_row_a_trial():
         ({"members": 0}, "1 to 63 members"),
         ({"members": 3, "dead": 3}, "one alive"),
         ({"timeout": (300, 150)}, "low <= high"),
-        ({"timeout": (0, 0)}, "more than 0"),
-        ({"members": 3, "log_rank": (1, 2)}, "log_rank names 2 members"),
+        ({"timeout": (0, 0)}, "greater than 0"),
+        ({"members": 3, "log_rank": (1, 2)}, "log_rank has 2 values"),
         ({"loss": 1.5}, "from 0 to 1"),
     ],
 )
@@ -213,11 +213,11 @@ def test_a_setup_that_cannot_be_is_refused(wrong, words):
 
 
 def test_unknown_ends_are_refused():
-    with pytest.raises(InputError, match="wanted one of elected, heard, horizon"):
+    with pytest.raises(InputError, match="expected one of elected, heard, horizon"):
         run_elections(ElectionSetup(), until="doomsday")
-    with pytest.raises(InputError, match="one trial at least"):
+    with pytest.raises(InputError, match="at least one trial"):
         run_elections(ElectionSetup(), trials=0)
-    with pytest.raises(InputError, match="wanted dead=1 or more"):
+    with pytest.raises(InputError, match="expected dead=1 or more"):
         run_elections(ElectionSetup(), crash=True)
 
 

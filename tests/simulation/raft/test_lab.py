@@ -220,8 +220,8 @@ def test_leadership_covers_the_time_and_adds_up_to_availability(crashed):
 
 
 def test_a_run_and_a_lab_can_be_looked_at(crashed):
-    assert "none broken" in crashed._repr_html_()
-    assert "<LabRun seed 2: 3 members, no rule broken>" in repr(crashed)
+    assert ">violation</td><td style='text-align:left'>none</td>" in crashed._repr_html_()
+    assert "<LabRun seed 2: 3 members, no violation>" in repr(crashed)
     assert "n1, n2, n3" in RaftLab(3)._repr_html_()
     assert [log.member for log in crashed.logs] == ["n1", "n2", "n3"]
     assert len({log.terms[: log.committed - log.base_index] for log in crashed.logs}) == 1
@@ -239,9 +239,9 @@ def test_frames_of_nothing_have_their_columns_all_the_same():
 @pytest.mark.parametrize(
     ("wrong", "words"),
     [
-        (lambda: Schedule(()), "without members"),
+        (lambda: Schedule(()), "members is empty"),
         (lambda: Schedule(("a", "b", "a")), "listed twice"),
-        (lambda: NetworkModel(loss=2.0), "no probability"),
+        (lambda: NetworkModel(loss=2.0), "expected a probability"),
         (lambda: NetworkModel(delay_ns=(5, 1)), "low <= high"),
         (lambda: NetworkModel(tail_ns=-1), "tail_ns=-1"),
         (lambda: DiskModel(sync_ns=(5, 1)), "low <= high"),
@@ -250,7 +250,7 @@ def test_frames_of_nothing_have_their_columns_all_the_same():
         (lambda: RaftLab(members=3).run(Crash(-MS, LEADER)), "before the start"),
         (lambda: RaftLab(members=3).run(Crash(5 * SECOND, LEADER)), "after the end, until_ns=4,000,000,000"),
         (lambda: RaftLab(members=3).run(ChangeMembers(MS, (Change("voter", "n4"),))), "unknown member 'n4'"),
-        (lambda: Request(MS, client=1, kind="cas", key="x"), "kind='cas': wanted put, append or get"),
+        (lambda: Request(MS, client=1, kind="cas", key="x"), "kind='cas': expected put, append or get"),
     ],
 )
 def test_what_no_cluster_can_be_like_is_refused(wrong, words):

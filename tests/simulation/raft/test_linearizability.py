@@ -158,7 +158,7 @@ def test_registers_known_to_be_good_and_bad(good, history):
 
 
 def test_a_register_has_no_other_operations():
-    with pytest.raises(InputError, match="unknown operation 'append': wanted write, read or cas"):
+    with pytest.raises(InputError, match="unknown operation 'append': expected write, read or cas"):
         check_linearizable(register_history((1, "append", 1, None, 0, 1)), register_model)
 
 
@@ -171,7 +171,7 @@ def test_hundreds_of_concurrent_operations_are_judged():
 @pytest.mark.parametrize(
     ("operation", "words"),
     [
-        (Operation(1, "get", "x", None, (), 10, 9), "returned at 9, before 10"),
+        (Operation(1, "get", "x", None, (), 10, 9), "returned at 9, before its invocation at 10"),
         (Operation(1, "swap", "x", None, (), 0, 9), "unknown operation 'swap'"),
     ],
 )

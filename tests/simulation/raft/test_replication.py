@@ -191,7 +191,7 @@ def test_frames_have_a_row_a_write():
         ({"request_cpu": -1.0}, "request_cpu=-1.0"),
         ({"loss": 1.0}, "probability below 1"),
         ({"max_inflight": 0}, "1 to 1000"),
-        ({"members": 1}, "for ever at time 0"),
+        ({"members": 1}, "writes would take no time"),
     ],
 )
 def test_a_setup_that_cannot_be_is_refused(wrong, words):
@@ -200,5 +200,5 @@ def test_a_setup_that_cannot_be_is_refused(wrong, words):
 
 
 def test_no_writes_are_refused():
-    with pytest.raises(InputError, match="two at least"):
+    with pytest.raises(InputError, match="expected at least 2"):
         run(writes=1, disk=(1.0, 1.0))

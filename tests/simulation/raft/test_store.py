@@ -212,14 +212,17 @@ def test_a_scenario_may_have_a_store():
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"members": 4}, "store, members: 4; wanted an odd number from 1 to 63"),
+        ({"members": 4}, "store, members: 4; expected an odd number from 1 to 63"),
         ({"members": True}, "members: True"),
-        ({"fsync": ("5ms", "1ms")}, "fsync: the least, '5ms', is above the greatest, '1ms'"),
-        ({"network": ("1ms", "2ms", "3ms")}, "wanted one length of time, or a least and a greatest"),
-        ({"heartbeat": "2s"}, "heartbeat: '2s'; wanted less than the election_timeout, '1s'"),
+        ({"fsync": ("5ms", "1ms")}, "fsync: the minimum, '5ms', exceeds the maximum, '1ms'"),
+        ({"network": ("1ms", "2ms", "3ms")}, r"expected a duration or a \(minimum, maximum\) pair"),
+        ({"heartbeat": "2s"}, "heartbeat: '2s'; expected less than election_timeout, '1s'"),
         ({"mtbf": "soon"}, "store, mtbf"),
-        ({"losses": [{"at": "1h"}]}, r"losses\[0\]: no 'duration'"),
-        ({"losses": [{"at": "1h", "duration": "1m", "members": 4}]}, r"losses\[0\], members: 4; wanted 1 to 3"),
+        ({"losses": [{"at": "1h"}]}, r"losses\[0\]: missing 'duration'"),
+        (
+            {"losses": [{"at": "1h", "duration": "1m", "members": 4}]},
+            r"losses\[0\]: members=4; expected an integer from 1 to 3",
+        ),
         ({"losses": [{"at": "1h", "durations": "1m"}]}, "unknown key 'durations'; did you mean 'duration'"),
     ],
 )
@@ -231,7 +234,7 @@ def test_a_store_that_cannot_be_is_refused(given, message):
 def test_the_picture_shows_commits_and_when_nobody_led():
     axes = stored_run().plot.store()
     assert axes.get_yscale() == "log"
-    assert [text.get_text() for text in axes.get_legend().get_texts()] == ["scheduler", "workloads", "nobody led"]
+    assert [text.get_text() for text in axes.get_legend().get_texts()] == ["scheduler", "workloads", "no leader"]
     assert len(axes.patches) == 1
 
 
@@ -247,5 +250,5 @@ def test_a_listed_loss_leaves_the_chance_of_others_as_it_was():
 
 def test_a_network_slower_than_the_timeout_is_refused():
     slow = Store(network="2s", losses=[{"at": "1h", "duration": "10m"}])
-    with pytest.raises(InputError, match=r"network='2s' .* nobody is ever elected; wanted a longer election_timeout"):
+    with pytest.raises(InputError, match=r"network='2s' .* no leader is ever elected; increase election_timeout"):
         StoreRun(slow, 10**14, *map(np.random.default_rng, (0, 1)))

@@ -80,7 +80,7 @@ def test_one_controller_or_fault_more_leaves_the_other_streams_as_they_were():
     """Another fault, a detector beside, an autoscaler, a controller that only counts: node faults and arrivals stay."""
 
     class Counts:
-        name, rank, heeds_pods, seen = "counts", 75, False, 0
+        name, rank, watches_pods, seen = "counts", 75, False, 0
 
         def next_ns(self, now_ns: int) -> int | None:
             return (now_ns // (60 * SECOND_NS) + (self.seen == now_ns)) * 60 * SECOND_NS or 60 * SECOND_NS

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -15,6 +16,7 @@ from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import StateConflict
@@ -95,6 +97,49 @@ def test_a_controller_that_heeds_pods_is_woken_at_each_instant():
     world.calendar.add(counts)
     world.calendar.run_until(30)
     assert counts.times >= 11
+
+
+def fast_forward_calls(**watches):
+    """Run with an idle controller that declares `watches`, and return the keywords of each fast-forward call."""
+    world = new_world(NODES, [trace([(n, 1, 100, 0) for n in range(10)])], KUBE, 0, 30, MostFreePlayer)
+    world.calendar.add(SimpleNamespace(name="idle", rank=45, next_ns=lambda now_ns: None, **watches))
+    forwarder, calls = world.calendar.fast_forwarder, []
+
+    def record(*args, **keywords):
+        calls.append(keywords)
+        return forwarder.fast_forward(*args, **keywords)
+
+    world.calendar.fast_forwarder = SimpleNamespace(covers=forwarder.covers, fast_forward=record)
+    world.calendar.run_until(30)
+    return calls
+
+
+@pytest.mark.parametrize(
+    ("pods", "pending", "pods_on", "nodes", "node"),
+    [
+        ("watches_pods", "watches_pending", "watches_pods_on", "watches_nodes", "watches_node"),
+        ("heeds_pods", "heeds_waiting", "heeds_pods_on", "heeds_nodes", "heeds_node"),
+    ],
+    ids=["standard", "released"],
+)
+def test_calendar_reads_watches_under_standard_and_released_names(pods, pending, pods_on, nodes, node):
+    def first_call(declared):
+        return fast_forward_calls(**{pods: False, **declared})[0]
+
+    def may_join(declared):
+        capacity, used = np.array([1000, 1000, 5]), np.zeros(3, dtype=np.int64)
+        templates = [NodeTemplate("new", capacity, used, labels={"pool": pool}) for pool in ("web", "gpu")]
+        return [first_call(declared)["may_join"](template) for template in templates]
+
+    assert fast_forward_calls() == fast_forward_calls(**{pods: True}) == []
+    assert fast_forward_calls(**{pods: False})
+    assert first_call({})["allow_pending"]
+    assert not first_call({pending: True})["allow_pending"]
+    assert first_call({})["watched_nodes"] == []
+    assert first_call({pods_on: [2]})["watched_nodes"] == [2]
+    assert may_join({}) == [False, False]
+    assert may_join({nodes: False}) == [True, True]
+    assert may_join({nodes: False, node: lambda labels, taints: labels["pool"] == "gpu"}) == [True, False]
 
 
 @pytest.mark.parametrize("seed", range(examples(4)))
@@ -271,7 +316,7 @@ def test_playing_is_as_calling_the_verbs():
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        ((9, "BOUND", 1, 0), "cannot play BOUND of pod row 1 on node row 0 at 9 ns, after the 3 before it"),
+        ((9, "BOUND", 1, 0), r"cannot play BOUND of pod row 1 on node row 0 at 9 ns \(event 3\)"),
         ((9, "BOUND", 0, 1), "cannot play BOUND of pod row 0 on node row 1"),
         ((9, "FINISHED", 1, 0), "cannot play FINISHED of pod row 1 on node row 0"),
         ((9, "FINISHED", 0, 1), "cannot play FINISHED of pod row 0 on node row 1"),

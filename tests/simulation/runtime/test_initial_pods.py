@@ -121,7 +121,7 @@ def test_a_backtest_says_who_leaves_pods_without_a_node():
     few = replace(GROUP, max_size=2)
     found = backtest(Simulation(running(), NEW), [ClusterAutoscaler(groups=[few])], seeds=[0], until="1h", workers=1,
                      progress=False)  # fmt: skip
-    assert found.answer().endswith("With cluster-autoscaler 4.0 pods had no node by the end.")
+    assert found.answer().endswith("With cluster-autoscaler, 4.0 pods were never scheduled.")
 
 
 def test_what_ran_elsewhere_is_what_it_was():
@@ -143,5 +143,5 @@ def test_what_ran_elsewhere_is_what_it_was():
 
 def test_usage_that_no_pod_explains_cannot_move():
     cluster = replace(running(), foreign=np.ones_like(running().foreign))
-    with pytest.raises(InputError, match=r"can't start on the run's cluster, .* usage that no pod explains"):
+    with pytest.raises(InputError, match=r"cannot start on the run's cluster .* usage that is not attributed to a pod"):
         backtest(Simulation(cluster, NEW), [ClusterAutoscaler(groups=[GROUP])], until="1h", progress=False)

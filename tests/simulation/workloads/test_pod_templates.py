@@ -122,7 +122,7 @@ def test_a_job_goes_where_its_selector_says():
         ({"nodeSelector": ["ssd"]}, r"Deployment default/web: spec\.nodeSelector"),
         ({"topologySpreadConstraints": [{**EVEN, "maxSkew": 0}]}, r"Deployment default/web: .*maxSkew"),
         ({"topologySpreadConstraints": [{"maxSkew": 1}]}, r"topologyKey"),
-        ("ssd", r"Deployment 'web': spec is a string; wanted keys and values"),
+        ("ssd", r"Deployment 'web': spec is a string; expected a mapping"),
     ],
 )
 def test_what_cannot_be(spec, message):
@@ -132,6 +132,6 @@ def test_what_cannot_be(spec, message):
 
 def test_a_daemon_set_is_everywhere():
     with pytest.raises(
-        InputError, match=r"DaemonSet 'agent': spec is given.* has a pod on every node here, wanted none"
+        InputError, match=r"DaemonSet 'agent': spec is not supported, .* runs on every node; remove it"
     ):
         DaemonSet("agent", ONE, spec={"nodeSelector": {"disc": "ssd"}})
