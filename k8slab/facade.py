@@ -13,7 +13,7 @@ from copy import deepcopy
 from functools import partial
 from math import fsum
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from k8slab._aliases import alias_of
 from k8slab.application.disruption.budgets import Budget
@@ -56,9 +56,9 @@ from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.compaction import Compactor
-from k8slab.infrastructure.health import ReportedHealth
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
+from k8slab.infrastructure.local_health import LocalHealth
 from k8slab.infrastructure.reported_metrics import ReportedMetrics
 from k8slab.policies import Policy
 from k8slab.state import ClusterState
@@ -67,6 +67,8 @@ if TYPE_CHECKING:
     from k8slab.application.admission.controller import NamespaceRules
     from k8slab.application.admission.namespaces import Namespace
     from k8slab.application.admission.repository import AdmittingPodRepository
+    from k8slab.application.custom_controllers.live import LiveControllers
+    from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.application.runtime.live_cluster import LiveCluster
     from k8slab.domain.admission.quota import ResourceQuota
     from k8slab.domain.health.detectors import FailureDetector
@@ -129,7 +131,7 @@ class KubernetesOrchestrator:
         The number of log entries after which a snapshot is taken and the log is compacted.
     compact : bool, optional
         Whether to drop deleted pods and the state's journal periodically, so that memory levels off. This renumbers the
-        state's pod rows. By default it is on unless you pass repositories or call `add_controller`, because your code
+        state's pod rows. By default it is on unless you pass repositories or add a `ControllerPort`, because your code
         may then store rows. Pass True if it does not.
 
     Attributes
@@ -211,7 +213,7 @@ class KubernetesOrchestrator:
         admitted_pods = self._admitted_pods = _with_admission(self.pods, self.clock) if rules else None
         self.pods = self.pods if admitted_pods is None else admitted_pods
         self.health: HealthSourcePort = (
-            health if health is not None else ReportedHealth(OWN_NODES, None if self._intents is None else self.clock)
+            health if health is not None else LocalHealth(OWN_NODES, None if self._intents is None else self.clock)
         )
         self.scheduler = PodScheduler(self.pods, self.nodes, policy=policy)
         self._event_clock: TimePort = self.clock if self._intents is None else self._intents
@@ -235,6 +237,7 @@ class KubernetesOrchestrator:
         if self.healer.draining is not None:
             self._control.add(self.healer.draining.evictor)
         self._live: LiveCluster | None = None
+        self._custom: LiveControllers | None = None
         self._heartbeats: ReportedHeartbeats | None = None
         self._healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None = None
         self._compact = compact
@@ -718,22 +721,48 @@ class KubernetesOrchestrator:
         with self._acting():
             self._controllers.uncordon(node_id)
 
-    def add_controller(self, controller: ControllerPort) -> None:
+    def add_controller(self, controller: Controller | ControllerPort) -> None:
         """Run a custom controller on the same calendar, and in the same thread, as the built-in ones.
+
+        With peers, add a controller to every member. Only the leader calls it. Its actions are replicated, but its
+        attributes are not.
 
         Parameters
         ----------
-        controller : ControllerPort
-            The controller to run.
+        controller : Controller or ControllerPort
+            An object with a `reconcile` method, as for ``Simulation(controllers=[...])``; see
+            `k8slab.simulation.Controller`. It is not copied. An object with `next_ns` and `run_once` is run directly
+            as a `ControllerPort`.
 
         Raises
         ------
+        InputError
+            If it follows neither protocol, or if it is a `Controller` and the repositories do not share one state.
         StateConflict
             If its name is taken.
         """
-        self._state_is_private = False
-        self._control.add(controller)
+        if hasattr(controller, "run_once"):
+            self._state_is_private = False
+            self._control.add(cast("ControllerPort", controller))
+        else:
+            with lock_of(self.nodes):
+                self._custom_controllers().add(controller, self.clock.now())
         self._loop.wake()
+
+    def _custom_controllers(self) -> LiveControllers:
+        if self._custom is None:
+            from k8slab.application.custom_controllers.live import LiveControllers
+
+            live = self._controllers
+            assert self._state is not None
+            assert self.metrics is not None
+            on_join = self.health.start_heartbeats if isinstance(self.health, LocalHealth) else lambda node_id: None
+            self._custom = LiveControllers(
+                self._state, self.nodes, self.metrics, live, self._control, on_join, lambda: self.leads
+            )
+            if self._compactor is not None:
+                self._compactor.register(self._custom)
+        return self._custom
 
     @property
     def _controllers(self) -> LiveCluster:
@@ -809,6 +838,8 @@ class KubernetesOrchestrator:
         """Resume after becoming the leader. Only the previous leader's committed decisions are known."""
         self._add_default_nodes()
         self._controllers.take_over()
+        if self._custom is not None:
+            self._custom.take_over()
         self.autoscaler.hold()
         if self._heartbeats is not None:
             self._heartbeats.reset()

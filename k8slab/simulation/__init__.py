@@ -13,6 +13,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Healing and disruption: Health, DisruptionBudget, Drain, Descheduler
 - Admission: Namespace, Quota, LimitRange
 - Replicated storage of decisions: Store
+- Custom controllers: Controller, which receives a ClusterView and ClusterActions
 """
 
 from __future__ import annotations
@@ -22,6 +23,14 @@ from typing import TYPE_CHECKING
 from k8slab._lazy import exported_names, lazy_getattr
 
 if TYPE_CHECKING:
+    from k8slab.application.custom_controllers.actions import ClusterActions as ClusterActions
+    from k8slab.application.custom_controllers.events import ClusterEvent as ClusterEvent
+    from k8slab.application.custom_controllers.protocol import Controller as Controller
+    from k8slab.application.custom_controllers.snapshots import NodeGroupStatus as NodeGroupStatus
+    from k8slab.application.custom_controllers.snapshots import NodeStatus as NodeStatus
+    from k8slab.application.custom_controllers.snapshots import PodStatus as PodStatus
+    from k8slab.application.custom_controllers.snapshots import WorkloadStatus as WorkloadStatus
+    from k8slab.application.custom_controllers.view import ClusterView as ClusterView
     from k8slab.simulation.disruption.descheduling import Descheduler as Descheduler
     from k8slab.simulation.disruption.drains import Drain as Drain
     from k8slab.simulation.distributions import Empirical as Empirical
@@ -75,6 +84,11 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.usage import Usage as Usage
 
 _EXPORTS = {
+    "k8slab.application.custom_controllers.actions": ["ClusterActions"],
+    "k8slab.application.custom_controllers.events": ["ClusterEvent"],
+    "k8slab.application.custom_controllers.protocol": ["Controller"],
+    "k8slab.application.custom_controllers.snapshots": ["NodeGroupStatus", "NodeStatus", "PodStatus", "WorkloadStatus"],
+    "k8slab.application.custom_controllers.view": ["ClusterView"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],
     "k8slab.simulation.disruption.drains": ["Drain"],
     "k8slab.simulation.distributions": ["Empirical", "Exponential", "Fixed", "LogNormal", "Uniform", "Weibull"],

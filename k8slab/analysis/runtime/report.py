@@ -40,7 +40,7 @@ def render(run: Run, against: Counterfactual | None = None) -> str:
         worst=_longest_waits(run),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
-        parts=_input_rows(simulation),
+        parts=[*_input_rows(simulation), *_controller_rows(run, manifest.get("controllers", {}))],
         policy=f"{simulation.policy.name}: {simulation.policy.summary}",
     )
 
@@ -181,6 +181,17 @@ def _longest_waits(run: Run) -> list[dict[str, Any]]:
         }
         for row in longest.itertuples()
     ]  # fmt: skip
+
+
+def _controller_rows(run: Run, descriptions: dict[str, str]) -> list[dict[str, str]]:
+    """List the custom controllers, with the number of events of each kind that they recorded."""
+    rows = []
+    for name, description in descriptions.items():
+        events = run.frames.events
+        counts = events.loc[events["controller"] == name, "event"].value_counts().sort_index()
+        recorded = ", ".join(f"{count:,} {event}" for event, count in counts.items()) or "none"
+        rows.append({"kind": f"controller {name}", "text": f"{description}. Events: {recorded}."})
+    return rows
 
 
 def _input_rows(simulation: Simulation) -> list[dict[str, str]]:

@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
+from k8slab.application.custom_controllers.protocol import read_settings
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
@@ -52,7 +53,8 @@ def backtest(
         The variants to compare, by name. A variant is an autoscaler, or a list of autoscalers that run together. In a
         sequence, variants take the names of their autoscalers. A node autoscaler replaces that of the run, and other
         autoscalers are added to those of the run. For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
-        measures the savings from right-sizing.
+        measures the savings from right-sizing. A variant may include custom controllers. One replaces the run's
+        controller of the same name, and counts as a node autoscaler if it has `node_groups`.
     seeds : iterable of int, default range(3)
         The seeds. Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
         seeds give only estimates: a significant difference needs 6 or more (see `Backtest.seeds_needed`).
@@ -380,10 +382,7 @@ def _named_variants(autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscaler
         variants = {str(name): _as_tuple(autoscaler) for name, autoscaler in autoscalers.items()}
     else:
         autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers or lists of them, or a dict of them by name")
-        names = [
-            " + ".join(getattr(autoscaler, "name", repr(autoscaler)) for autoscaler in _as_tuple(variant))
-            for variant in autoscalers
-        ]
+        names = [" + ".join(map(_name_of, _as_tuple(variant))) for variant in autoscalers]
         for name in names:
             if names.count(name) > 1:
                 raise InputError(f"two autoscalers are named {name!r}; use unique names, or pass a dict by name")
@@ -399,11 +398,18 @@ def _as_tuple(autoscaler: Autoscalers) -> tuple[Any, ...]:
 
 def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> Simulation:
     """Return the simulation with these autoscalers, on its own cluster or on their groups' initial nodes."""
-    scales_nodes = any(hasattr(autoscaler, "groups") for autoscaler in autoscalers)
-    kept = tuple(
-        autoscaler for autoscaler in simulation.autoscalers if not (scales_nodes and hasattr(autoscaler, "groups"))
-    )
-    groups: list[Any] = [group for autoscaler in (*kept, *autoscalers) for group in getattr(autoscaler, "groups", ())]
+    scales_nodes = any(map(_groups_of, autoscalers))
+    replaced = {_name_of(item) for item in autoscalers if _is_custom(item)}
+    kept = [
+        item
+        for item in (*simulation.autoscalers, *simulation.controllers)
+        if not (scales_nodes and _groups_of(item)) and not (_is_custom(item) and _name_of(item) in replaced)
+    ]
+    items = (*kept, *autoscalers)
+    groups: list[Any] = []
+    for item in items:
+        # A custom controller may share its groups with another controller or with the node autoscaler.
+        groups += [group for group in _groups_of(item) if group not in groups]
     if not groups:
         type_names = ", ".join(type(autoscaler).__name__ for autoscaler in autoscalers) or "none"
         raise InputError(
@@ -418,7 +424,22 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
             parts = (*moved, *parts)
         except InputError as error:
             raise InputError(f"{name} cannot start on the run's cluster or on its own node groups: {error}") from error
-    return simulation.replaced(cluster=cluster, workload=parts, autoscalers=(*kept, *autoscalers))
+    return simulation.replaced(
+        cluster=cluster, workload=parts, autoscalers=[item for item in items if not _is_custom(item)],
+        controllers=[item for item in items if _is_custom(item)],
+    )  # fmt: skip
+
+
+def _is_custom(item: object) -> bool:
+    return hasattr(item, "reconcile")
+
+
+def _name_of(item: object) -> str:
+    return read_settings(item).name if _is_custom(item) else getattr(item, "name", repr(item))
+
+
+def _groups_of(item: object) -> tuple[Any, ...]:
+    return read_settings(item).groups if _is_custom(item) else tuple(getattr(item, "groups", ()))
 
 
 def _consists_of_groups(cluster: Cluster, names: set[str]) -> bool:

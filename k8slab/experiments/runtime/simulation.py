@@ -22,6 +22,7 @@ from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
+    from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.datasets import Cluster
     from k8slab.experiments.runtime.run import Run
     from k8slab.simulation.health.fault_base import Fault
@@ -49,6 +50,9 @@ class Simulation:
         `duration_ns` (by default, indefinitely).
     autoscalers : sequence, default ()
         Pod autoscalers, node autoscalers and deschedulers, such as `HorizontalAutoscaler` or `ClusterAutoscaler`.
+    controllers : sequence of Controller, default ()
+        Custom controllers; see `k8slab.simulation.Controller`. Each run starts from a deep copy of them as they are
+        now. ``run.controllers[name]`` is that copy at the end of the run.
     faults : sequence of Fault, default ()
         The faults to inject, such as `NodeFailures`.
     health : Health, optional
@@ -87,6 +91,7 @@ class Simulation:
 
     # Simulations that were pickled without this attribute used the pooled model.
     gpu_model: GpuModel = "pooled"
+    controllers: tuple[Controller, ...] = ()
 
     def __init__(
         self,
@@ -94,6 +99,7 @@ class Simulation:
         workload: Part | Sequence[Part],
         *,
         autoscalers: Sequence[Any] = (),
+        controllers: Sequence[Controller] = (),
         faults: Sequence[Fault] = (),
         health: Health | None = None,
         store: Store | None = None,
@@ -104,7 +110,7 @@ class Simulation:
         gpu_model: GpuModel = "devices",
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
-        from k8slab.simulation.node_autoscaling.node_labels import launch_labels, warn_of_missing_labels
+        from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
 
         if not isinstance(cluster, ClusterType):
             raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster")
@@ -112,7 +118,11 @@ class Simulation:
         self.parts = _workload_parts(workload)
         _check_resources(self.parts, cluster)
         self.autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers")
-        if launched := launch_labels(self.autoscalers):
+        if not isinstance(controllers, tuple | list) or controllers:
+            from k8slab.simulation.custom_controllers import checked_controllers
+
+            self.controllers = checked_controllers(controllers)
+        if launched := self._launch_labels():
             warn_of_missing_labels(self.parts, cluster, launched)
         self.faults = expect_list(faults, "faults", "faults")
         self.health = health
@@ -148,11 +158,15 @@ class Simulation:
         ------
         InputError
             If `until` is not a positive duration, or the inputs are inconsistent.
+        PluginError
+            If a custom controller raises an exception, which is then its `__cause__`.
         Interrupted
             After Ctrl-C. Its `partial` attribute holds the `Run` up to that time.
         """
+        from k8slab.experiments.runtime.controller_run import ControllerRun
         from k8slab.experiments.runtime.run import Run
 
+        result = ControllerRun if self.controllers else Run
         until_ns = duration_ns(until, "until", least_ns=1)
         world = self._build_world(until_ns)
         started = time.perf_counter()
@@ -172,10 +186,10 @@ class Simulation:
                 with _infrequent_gc():
                     world.calendar.run_until(until_ns, on_step)
             except KeyboardInterrupt:
-                partial = Run(self, world, time.perf_counter() - started, interrupted=True)
+                partial = result(self, world, time.perf_counter() - started, interrupted=True)
                 message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(until_ns)}"
                 raise Interrupted(message, partial=partial) from None
-        return Run(self, world, time.perf_counter() - started)
+        return result(self, world, time.perf_counter() - started)
 
     def check(self) -> None:
         """Validate the inputs without running the simulation.
@@ -203,7 +217,7 @@ class Simulation:
         arguments: dict[str, Any] = {
             "autoscalers": self.autoscalers, "faults": self.faults, "health": self.health, "store": self.store,
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
-            "seed": self.seed, "gpu_model": self.gpu_model,
+            "seed": self.seed, "gpu_model": self.gpu_model, "controllers": self.controllers,
         }  # fmt: skip
         overrides = {name: value for name, value in changes.items() if value is not None}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
@@ -232,6 +246,7 @@ class Simulation:
             },
             "parts": [describe_part(part) for part in self.parts],
             "autoscalers": [repr(item) for item in self.autoscalers],
+            **({"controllers": self._describe_controllers()} if self.controllers else {}),
             "faults": [repr(item) for item in self.faults],
             "health": repr(self.health),
             **({} if self.store is None else {"store": repr(self.store)}),
@@ -241,15 +256,26 @@ class Simulation:
             "seed": self.seed, "gpu_model": self.gpu_model,
         }  # fmt: skip
 
+    def _describe_controllers(self) -> dict[str, str]:
+        from k8slab.application.custom_controllers.protocol import read_settings
+        from k8slab.simulation.custom_controllers import describe_controller
+
+        return {read_settings(item).name: describe_controller(item) for item in self.controllers}
+
+    def _launch_labels(self) -> dict[str, set[str]]:
+        from k8slab.application.custom_controllers.protocol import read_settings
+        from k8slab.simulation.node_autoscaling.node_labels import launch_labels
+
+        return launch_labels([*self.autoscalers, *map(read_settings, self.controllers)])
+
     def _build_world(self, until_ns: int) -> Any:
         from k8slab.simulation.disruption.evictor import adopt_terminating_pods
         from k8slab.simulation.health.specs import build_health, build_preemption
-        from k8slab.simulation.node_autoscaling.node_labels import launch_labels
         from k8slab.simulation.runtime.engine import new_world, pod_templates
 
         policy = effective_policy(self.policy, self.gpu_model, self.cluster, *map(pod_templates, self.parts))
         world = new_world(self.cluster, self.parts, policy, self.seed, until_ns)
-        world.launch_labels = launch_labels(self.autoscalers)
+        world.launch_labels = self._launch_labels()
         world.calendar.extra_rounds = _sequential_pods(self.parts)
         if self.faults or self.health is not None:
             build_health(world, self.faults, self.health)
@@ -264,6 +290,10 @@ class Simulation:
             from k8slab.simulation.pod_autoscaling.horizontal import build_autoscalers
 
             build_autoscalers(self.autoscalers, world)
+        if self.controllers:
+            from k8slab.simulation.custom_controllers import build_controllers
+
+            build_controllers(world, self.controllers, self.autoscalers)
         if self.store is not None:
             from k8slab.simulation.raft.commit_delay import build_store
 

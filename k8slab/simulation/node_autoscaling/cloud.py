@@ -12,6 +12,7 @@ import numpy as np
 
 from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.node_autoscaling.node_provider import LaunchFailure, ManagedGroup
+from k8slab.application.node_autoscaling.node_removal import remove_node_with_pods
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadSpec
@@ -203,13 +204,7 @@ class Cloud:
 
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Remove a node with its DaemonSet pods and any other pods that remain on it."""
-        rows = self._state.pods_on(node_row)
-        if len(rows):
-            bare = (self._state.pod_owner[rows] < 0) & ~is_node_bound(self._state.pod_specs(rows))
-            # Bare pods become pending again, as they do whenever they lose their node.
-            self._state.unbind(rows[bare])
-            self._state.remove_pods(rows[~bare])
-        self._state.remove_node(node_row)
+        remove_node_with_pods(self._state, node_row, lambda rows: is_node_bound(self._state.pod_specs(rows)))
         lease = self._lease_by_node[node_row]
         lease.ended_ns, lease.end = now_ns, "removed"
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.application.node_autoscaling import node_provider
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.taints import TAINTS_EXPECTED, parse_taints
 from k8slab.domain.api_parsing import check_field_types, expect_list
@@ -22,7 +23,7 @@ from k8slab.units import Quantity, amount, duration_ns, format_amount
 from k8slab.validation import check_integer, check_number
 
 # The label that assigns a node to a group. Autoscalers ignore nodes without it.
-GROUP_LABEL: Final = "node-group"
+GROUP_LABEL: Final = node_provider.GROUP_LABEL
 TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
 # Every kubelet sets these labels, and the same values under the deprecated prefix "beta.".
 PLATFORM_LABELS: Final = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}

@@ -38,7 +38,7 @@ from k8slab.simulation.pod_autoscaling.hpa_manifest import (
     policy_arguments,
     rules_arguments,
 )
-from k8slab.simulation.pod_autoscaling.metrics import MetricSource, Series, SimulatedMetrics
+from k8slab.simulation.pod_autoscaling.metrics import MetricSource, Series, metrics_of
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler, build_vertical
 from k8slab.simulation.runtime.world import World
@@ -483,6 +483,8 @@ def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
     """
     names = [getattr(scaler, "name", None) for scaler in autoscalers]
     for scaler in autoscalers:
+        if hasattr(scaler, "reconcile"):
+            raise InputError(f"autoscalers contains the custom controller {type(scaler).__name__}; use controllers=")
         if not isinstance(scaler, Autoscaler):
             raise InputError(
                 f"autoscalers contains a {type(scaler).__name__}; expected HorizontalAutoscaler, ThresholdAutoscaler, "
@@ -548,7 +550,7 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
     )
     world.parts.setdefault("scaling", []).append(record)
     return HorizontalScaler(
-        world.state, world.workloads, _build_metrics(world, sources), world.sink, workloads, config=flags.config(),
+        world.state, world.workloads, metrics_of(world, sources), world.sink, workloads, config=flags.config(),
         period_ns=period_ns, on_sync=record.record_horizontal, on_rollback=record.roll_back, name=name,
     )  # fmt: skip
 
@@ -568,16 +570,8 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
     )
     world.parts.setdefault("scaling", []).append(record)
     return ThresholdScaler(
-        world.state, world.workloads, _build_metrics(world, {}), world.sink,
+        world.state, world.workloads, metrics_of(world, {}), world.sink,
         [scaler.config() for scaler in autoscalers], period_ns=period_ns, on_sync=record.record_threshold, name=name,
-    )  # fmt: skip
-
-
-def _build_metrics(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMetrics:
-    workloads = world.workloads
-    return SimulatedMetrics(
-        world.state, world.usage, world.kubelets, sources, lambda: workloads.names,
-        lambda: "lives" in world.parts and world.parts["lives"].any_faults,
     )  # fmt: skip
 
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from numbers import Real
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -15,12 +15,15 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.errors import InputError, PluginError
+from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
 
 # The --metric-resolution of metrics-server.
 RESOLUTION_NS: Final = 15 * SECOND_NS
@@ -121,6 +124,8 @@ class SimulatedMetrics:
         return np.where(ready, per_pod, 0), self._sample_times(pod_rows, at_ns)
 
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
+        if name not in self._sources:
+            raise UnknownName("metric", name, self._sources, "Declare it in the controller's metric_sources.")
         value = self._sources[name](now_ns)
         if value is None:
             raise MetricUnavailable("no_value", f"metric {name!r} has no value at this time")
@@ -145,3 +150,12 @@ class SimulatedMetrics:
             taken_ns,
         )  # fmt: skip
         return taken_ns
+
+
+def metrics_of(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMetrics:
+    """Return the metrics APIs of a run, with these custom metrics."""
+    workloads = world.workloads
+    return SimulatedMetrics(
+        world.state, world.usage, world.kubelets, sources, lambda: workloads.names,
+        lambda: "lives" in world.parts and world.parts["lives"].any_faults,
+    )  # fmt: skip

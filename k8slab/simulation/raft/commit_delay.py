@@ -56,15 +56,19 @@ class CommitDelayedController:
             self._commit_ns, self._retries = self._commits.run.commit_ns(now_ns)
             return
         self._commit_ns = None
-        old_version = self._state.version
+        old_version, old_actions = self._state.version, self._action_count()
         self.loop.run_once(now_ns)
-        if self._state.version != old_version:
+        if writes := max(self._state.version - old_version, self._action_count() - old_actions):
             record = self._commits
             record.asked_ns.append(self._asked_ns)
             record.committed_ns.append(now_ns)
             record.controller.append(self.name)
-            record.writes.append(self._state.version - old_version)
+            record.writes.append(writes)
             record.retries.append(self._retries)
+
+    def _action_count(self) -> int:
+        """Return the actions of a custom controller so far. Some, such as scaling, leave no journal entry."""
+        return getattr(self.loop, "action_count", 0)
 
 
 def build_store(world: World, store: Store) -> None:

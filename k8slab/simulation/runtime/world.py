@@ -42,6 +42,7 @@ class World:
     parts         : components that builders share, by name
     on_join       : notified by any controller that adds nodes
     launch_labels : label key -> the values on nodes that an autoscaler can launch
+    controllers   : this run's copies of the custom controllers, by name
     """
 
     cluster: Cluster
@@ -59,3 +60,4 @@ class World:
     parts: dict[str, Any] = field(default_factory=dict)
     on_join: list[JoinWatcher] = field(default_factory=list)
     launch_labels: Mapping[str, set[str]] = field(default_factory=dict)
+    controllers: dict[str, Any] = field(default_factory=dict)

@@ -1,0 +1,214 @@
+"""The operations through which a custom controller changes a cluster."""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from k8slab.application.custom_controllers.context import Call
+from k8slab.application.custom_controllers.view import is_cordoned
+from k8slab.errors import InputError
+from k8slab.limits import REPLICAS
+from k8slab.units import counted
+from k8slab.validation import check_integer
+
+
+class ClusterActions:
+    """The operations of a controller, valid during one call of `Controller.reconcile`.
+
+    An action is recorded in the `events` table under the controller's name. One that changes nothing, such as cordoning
+    a cordoned node, is not recorded. An invalid one raises and has no effect.
+
+    Parameters
+    ----------
+    call : Call
+        The current call. Instances are created by k8slab.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+
+    def scale(self, workload: str, replicas: int) -> None:
+        """Set the desired replicas of a Deployment or StatefulSet, or the parallelism of a Job.
+
+        Pods are created or deleted after `reconcile` returns. As in Kubernetes, disruption budgets do not limit this.
+
+        Parameters
+        ----------
+        workload : str
+            The name of the workload.
+        replicas : int
+            The number of pods, 0 or more.
+
+        Raises
+        ------
+        InputError
+            If the workload does not exist or is a DaemonSet, or if `replicas` is invalid.
+        """
+        call, parts = self._call, self._call.parts()
+        owner = parts.owner(workload)
+        replicas = check_integer(replicas, f"scale({workload!r}): replicas", 0)
+        REPLICAS.check(replicas, f"scale({workload!r})")
+        if parts.workloads.spec(owner).kind == "DaemonSet":
+            raise InputError(f"cannot scale {workload!r}: a DaemonSet runs one pod per node")
+        previous = parts.workloads.replicas(owner)
+        if replicas == previous:
+            return
+        parts.workloads.scale(owner, replicas)
+        parts.sink.emit(
+            "scaling", time_ns=call.now_ns, autoscaler=call.controller, workload=workload, replicas=previous,
+            desired=replicas, proposed=replicas, metric="", utilization_percent=math.nan, able="SucceededRescale",
+            active="", limited="",
+        )  # fmt: skip
+        self._emit("Scale", f"{workload} from {previous} to {counted(replicas, 'replica')}")
+
+    def evict(self, pod: str, reason: str = "") -> bool:
+        """Request the eviction of a pod, subject to disruption budgets.
+
+        The pod terminates after its grace period. A workload replaces its pod, and any other pod becomes pending.
+
+        Parameters
+        ----------
+        pod : str
+            The name of the pod.
+        reason : str, optional
+            The reason to record. The default is the controller's name.
+
+        Returns
+        -------
+        bool
+            True if the pod is evicted or was already terminating. False if a budget forbids it; it is not retried.
+
+        Raises
+        ------
+        InputError
+            If the pod does not exist or is not bound to a node.
+        """
+        parts = self._call.parts()
+        row = parts.pod_row(pod)
+        node_row = int(parts.state.pod_node[row])
+        if node_row < 0:
+            raise InputError(f"cannot evict pod {pod!r}: it is not bound to a node. Check its .node first.")
+        if parts.state.pod_leaving[row]:
+            return True
+        rows = np.array([row], dtype=np.int64)
+        admitted = bool(parts.evictor.evict(rows, self._reason(reason), self._call.now_ns)[0])
+        self._emit("Evict" if admitted else "EvictionRejected", reason, row, node_row)
+        return admitted
+
+    def cordon(self, node: str) -> None:
+        """Mark a node unschedulable. Its pods keep running.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        """
+        parts = self._call.parts()
+        row = parts.node_row(node)
+        if not is_cordoned(parts.state, row):
+            parts.evictor.cordon(row, self._call.now_ns)
+            self._emit("Cordon", "", node_row=row)
+
+    def uncordon(self, node: str) -> None:
+        """Make a node schedulable again, and cancel any drain or `remove_node`.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        """
+        parts = self._call.parts()
+        row = parts.node_row(node)
+        if is_cordoned(parts.state, row) or parts.nodes.is_removing(row):
+            parts.nodes.cancel_removal(row)
+            parts.evictor.uncordon(row, self._call.now_ns)
+            self._emit("Uncordon", "", node_row=row)
+
+    def add_node(self, group: str, count: int = 1, reason: str = "") -> int:
+        """Launch nodes in a node group.
+
+        In a simulation, they are billed from now and join after their boot time. In an orchestrator, they join at once.
+
+        Parameters
+        ----------
+        group : str
+            The name of a group in the `node_groups` of a controller, or of the simulation's `ClusterAutoscaler`.
+        count : int, default 1
+            The number of nodes, 0 or more.
+        reason : str, optional
+            The reason to record. The default is the controller's name.
+
+        Returns
+        -------
+        int
+            The number of accepted launches. It can be below `count` if the instance type has a `launch_failure`.
+
+        Raises
+        ------
+        InputError
+            If the group does not exist, or its `max_size` or the `limit` of its instance type would be exceeded.
+        """
+        call = self._call
+        count = check_integer(count, f"add_node({group!r}): count", 0)
+        accepted = call.parts().nodes.add(group, count, call.controller, self._reason(reason), call.now_ns)
+        if count:
+            self._emit("AddNode", f"{accepted} of {counted(count, 'node')} launched in {group}")
+        return accepted
+
+    def remove_node(self, node: str, reason: str = "") -> None:
+        """Cordon a node, evict its pods as the disruption budgets allow, and then remove it.
+
+        Rejected evictions are retried until they succeed or `uncordon` cancels the removal.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node, which need not belong to a group.
+        reason : str, optional
+            The reason to record. The default is the controller's name.
+
+        Raises
+        ------
+        InputError
+            If the node does not exist, or its group would fall below `min_size`.
+        """
+        call, parts = self._call, self._call.parts()
+        row = parts.node_row(node)
+        if not parts.nodes.is_removing(row):
+            parts.nodes.remove(row, call.controller, self._reason(reason), call.now_ns)
+            self._emit("RemoveNode", reason, node_row=row)
+
+    def record(self, event: str, detail: str = "") -> None:
+        """Add a row to the `events` table, without changing the cluster.
+
+        Parameters
+        ----------
+        event : str
+            A short reason, such as "ForecastUnavailable".
+        detail : str, optional
+            A message.
+        """
+        self._emit(str(event), detail)
+
+    def _reason(self, reason: str) -> str:
+        return str(reason) or self._call.controller
+
+    def _emit(self, event: str, detail: str, pod_row: int = -1, node_row: int = -1) -> None:
+        call = self._call
+        call.parts().sink.emit(
+            "events", time_ns=call.now_ns, controller=call.controller, event=event, pod_row=pod_row, node_row=node_row,
+            detail=str(detail),
+        )  # fmt: skip
+        call.action_count += 1

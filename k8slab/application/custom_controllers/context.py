@@ -1,0 +1,71 @@
+"""The components that a custom controller reads and acts through."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from k8slab.application.custom_controllers.node_manager import NodeManager
+from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.workloads.controller import WorkloadController
+from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort
+from k8slab.errors import InputError, StateConflict, UnknownName
+
+
+@dataclass(frozen=True, eq=False)
+class Components:
+    """The parts of a simulated or live cluster."""
+
+    state: ClusterStatePort
+    sink: EventSinkPort
+    workloads: WorkloadController
+    evictor: Evictor
+    nodes: NodeManager
+    metrics: MetricsPort
+
+    def node_row(self, name: str) -> int:
+        """Return the row of a node. Raises UnknownName if it does not exist."""
+        state = self.state
+        row = state.node_row(checked_name(name, "node"))
+        if row < 0:
+            raise UnknownName("node", name, map(state.node_name, np.flatnonzero(state.node_alive).tolist()))
+        return row
+
+    def pod_row(self, name: str) -> int:
+        """Return the row of a pod. Raises UnknownName if it does not exist."""
+        row = self.state.pod_row(checked_name(name, "pod"))
+        if row < 0:
+            raise UnknownName("pod", name, (), "It may have been deleted: cluster.pod(name) is then None.")
+        return row
+
+    def owner(self, name: str) -> int:
+        """Return the index of a workload. Raises UnknownName if it does not exist."""
+        return self.workloads.owner(checked_name(name, "workload"))
+
+
+@dataclass(eq=False)
+class Call:
+    """One call of `reconcile`, which its view and its actions share."""
+
+    controller: str
+    now_ns: int
+    components: Components | None
+    action_count: int = 0
+
+    def parts(self) -> Components:
+        """Return the components. Raises StateConflict after the call has ended."""
+        if self.components is None:
+            raise StateConflict(
+                f"controller {self.controller!r} used the cluster or actions of a reconcile call that has ended. "
+                "Use the arguments of the current call."
+            )
+        return self.components
+
+
+def checked_name(name: object, kind: str) -> str:
+    """Return `name`. Raises InputError unless it is a string."""
+    if not isinstance(name, str):
+        hint = " Pass its .name." if hasattr(name, "name") else ""
+        raise InputError(f"expected the name of a {kind}, but got a {type(name).__name__}.{hint}")
+    return name

@@ -1,0 +1,124 @@
+"""The protocol of a custom controller, and the validation of its settings."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+
+from k8slab.application.custom_controllers.events import WATCHABLE_EVENTS
+from k8slab.domain.api_parsing import expect_list
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import duration_ns
+
+if TYPE_CHECKING:
+    from k8slab.application.custom_controllers.actions import ClusterActions
+    from k8slab.application.custom_controllers.view import ClusterView
+
+
+class Controller(Protocol):
+    """A custom controller for ``Simulation(controllers=[...])`` and `KubernetesOrchestrator.add_controller`.
+
+    Any object with a `reconcile` method and a `period`, `watches` or both is a controller. Subclassing is optional.
+    The attributes are read once, when the controller is added.
+
+    Attributes
+    ----------
+    period : str or float, optional
+        The time between calls, such as "30s", or in seconds. The first call is one period after the start.
+    watches : sequence of str, optional
+        The events that cause a call: "pod_created", "pod_scheduled", "pod_unbound", "pod_restarted",
+        "pod_terminating", "pod_finished", "pod_deleted", "node_added", "node_ready", "node_not_ready", "node_cordoned"
+        and "node_removed".
+    name : str, optional
+        The name in frames and errors. The default is the name of the class.
+    node_groups : sequence of NodeGroup, optional
+        The groups to which it can add nodes.
+    metric_sources : mapping of str to callable, optional
+        The custom metrics of a simulation, as functions of the time in nanoseconds. An orchestrator serves reported
+        metrics instead.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> from k8slab.simulation import Deployment
+    >>> class AddOne:
+    ...     period = "10m"
+    ...     def reconcile(self, cluster, actions):
+    ...         actions.scale("web", cluster.workload("web").replicas + 1)
+    >>> web = Deployment("web", {"cpu": 1})
+    >>> run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3), web, controllers=[AddOne()]).run("30m")
+    >>> run.frames.scaling["desired"].tolist()
+    [2, 3, 4]
+    """
+
+    def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
+        """Observe the cluster and act on it.
+
+        An exception ends a simulation with a `PluginError`. An orchestrator logs it and continues. Earlier actions of
+        the same call stay in effect.
+
+        Parameters
+        ----------
+        cluster : ClusterView
+            The cluster and its metrics, read-only. Valid only during this call.
+        actions : ClusterActions
+            The operations that change the cluster. Valid only during this call.
+        """
+
+
+@dataclass(frozen=True)
+class ControllerSettings:
+    """The validated attributes of a `Controller`. `period_ns` is None if it only watches events."""
+
+    name: str
+    period_ns: int | None
+    watches: tuple[str, ...]
+    groups: tuple[Any, ...]
+    metric_sources: Mapping[str, Callable[[int], float | None]]
+
+
+def read_settings(controller: object) -> ControllerSettings:
+    """Return the settings of a controller. Raises InputError if it does not follow the protocol."""
+    if isinstance(controller, type):
+        raise InputError(f"controller {controller.__name__} is a class; pass an instance: {controller.__name__}()")
+    name = getattr(controller, "name", type(controller).__name__)
+    if not isinstance(name, str) or not name:
+        raise InputError(f"controller {type(controller).__name__}: name={name!r}; expected a non-empty string")
+    where = f"controller {name!r}"
+    _check_reconcile(controller, where)
+    period, declared = getattr(controller, "period", None), getattr(controller, "watches", None) or ()
+    watches = (declared,) if isinstance(declared, str) else expect_list(declared, f"{where}: watches", "events", str)
+    for event in watches:
+        if event not in WATCHABLE_EVENTS:
+            raise UnknownName("event", event, WATCHABLE_EVENTS, f"In the watches of {where}.")
+    if period is None and not watches:
+        raise InputError(f'{where} would never run. Set period = "30s", watches = ["node_not_ready"], or both.')
+    period_ns = None if period is None else duration_ns(period, f"{where}: period", least_ns=1)
+    sources = getattr(controller, "metric_sources", {})
+    if not isinstance(sources, Mapping) or not all(map(callable, sources.values())):
+        raise InputError(f"{where}: metric_sources={sources!r}; expected a mapping of names to functions of the time")
+    return ControllerSettings(name, period_ns, tuple(sorted(set(watches))), _node_groups(controller, where), sources)
+
+
+def _check_reconcile(controller: object, where: str) -> None:
+    reconcile = getattr(controller, "reconcile", None)
+    if not callable(reconcile):
+        hint = " Built-in autoscalers belong in autoscalers=[...]." if hasattr(controller, "build") else ""
+        raise InputError(f"{where} has no method reconcile(self, cluster, actions).{hint}")
+    if inspect.iscoroutinefunction(reconcile) or inspect.isgeneratorfunction(reconcile):
+        raise InputError(f"{where}: reconcile uses async or yield, so it would never run; expected a plain method")
+    signature = inspect.signature(reconcile)
+    try:
+        signature.bind(None, None)
+    except TypeError:
+        raise InputError(f"{where}: reconcile takes {signature}; expected (cluster, actions) after self") from None
+
+
+def _node_groups(controller: object, where: str) -> tuple[Any, ...]:
+    groups = expect_list(getattr(controller, "node_groups", ()), f"{where}: node_groups", "NodeGroups")
+    for group in groups:
+        if not hasattr(group, "instance_type"):
+            raise InputError(f"{where}: node_groups contains a {type(group).__name__}; expected a NodeGroup")
+    return groups

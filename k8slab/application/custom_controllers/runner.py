@@ -1,0 +1,81 @@
+"""The adapter that runs a custom controller on the event calendar."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import numpy as np
+
+from k8slab.application.custom_controllers.actions import ClusterActions
+from k8slab.application.custom_controllers.context import Call, Components
+from k8slab.application.custom_controllers.events import EventWatcher
+from k8slab.application.custom_controllers.protocol import Controller, ControllerSettings
+from k8slab.application.custom_controllers.view import ClusterView
+from k8slab.application.runtime.calendar import Rank, Ticks
+from k8slab.domain.raft.errors import NotLeader
+from k8slab.errors import PluginError
+
+# The pod events that can occur within a fast-forward interval. All others end it.
+_FAST_FORWARDED: Final = frozenset(("pod_created", "pod_scheduled", "pod_finished"))
+
+
+class ControllerRunner:
+    """A `ControllerPort` that calls a custom controller periodically and after its watched events.
+
+    format_time : formats a time in ns for error messages
+    """
+
+    rank: int = Rank.AUTOSCALING
+
+    def __init__(
+        self,
+        controller: Controller,
+        settings: ControllerSettings,
+        components: Components,
+        rng: np.random.Generator,
+        start_ns: int,
+        format_time: Callable[[int], str],
+    ) -> None:
+        self.name = settings.name
+        self.watches_pods = not _FAST_FORWARDED.isdisjoint(settings.watches)
+        self.watches_nodes = "node_added" in settings.watches
+        self.events = EventWatcher(components.state, settings.watches)
+        self.action_count = 0
+        self._controller = controller
+        self._components = components
+        self._rng = rng
+        self._format_time = format_time
+        period_ns = settings.period_ns
+        self._ticks = None if period_ns is None else Ticks(period_ns, start_ns + period_ns)
+        self._has_watches = bool(settings.watches)
+        self._resync = False
+
+    def take_over(self) -> None:
+        """Resume as the new Raft leader. Earlier events are unknown, so a watching controller is called once."""
+        self.events.discard()
+        self._resync = self._has_watches
+
+    def next_ns(self, now_ns: int) -> int | None:
+        if self._resync or self.events.poll():
+            return now_ns
+        return None if self._ticks is None else self._ticks.next_ns
+
+    def run_once(self, now_ns: int) -> None:
+        # Advance first, so that a failing call is not repeated in a tight loop.
+        if self._ticks is not None and self._ticks.next_ns <= now_ns:
+            self._ticks.take(now_ns)
+        self._resync = False
+        call = Call(self.name, now_ns, self._components)
+        view = ClusterView(call, self.events.take(), self._rng)
+        try:
+            self._controller.reconcile(view, ClusterActions(call))
+        except NotLeader:
+            raise
+        except Exception as error:
+            raise PluginError(
+                f"controller {self.name!r} failed at {self._format_time(now_ns)}: {type(error).__name__}: {error}"
+            ) from error
+        finally:
+            call.components = None
+            self.action_count += call.action_count

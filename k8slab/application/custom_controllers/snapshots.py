@@ -1,0 +1,136 @@
+"""The immutable descriptions of pods, nodes, workloads and node groups that custom controllers read."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class PodStatus:
+    """A snapshot of a pod.
+
+    Attributes
+    ----------
+    name, namespace : str
+        The name and namespace of the pod.
+    workload, node : str or None
+        The workload that owns it and the node that it is bound to, if any.
+    phase : str
+        "pending", "running", "succeeded", "failed" or "unknown".
+    ready, terminating : bool
+        Whether it is ready, and whether it is in its termination grace period. A terminating pod is not ready.
+    restarts, priority : int
+        Its container restart count and its priority.
+    labels : mapping of str to str
+        Its labels.
+    cpu_request_milli, memory_request_bytes : int
+        Its requests.
+    cpu_usage_milli, memory_usage_bytes : int or None
+        Its latest measured usage, or None if there is no sample.
+    """
+
+    name: str
+    namespace: str
+    workload: str | None
+    node: str | None
+    phase: str
+    ready: bool
+    terminating: bool
+    restarts: int
+    priority: int
+    labels: Mapping[str, str]
+    cpu_request_milli: int
+    memory_request_bytes: int
+    cpu_usage_milli: int | None
+    memory_usage_bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStatus:
+    """A snapshot of a node, as the control plane sees it: a failed node is "ready" until its failure is detected.
+
+    Attributes
+    ----------
+    name : str
+        The name of the node.
+    group : str or None
+        Its node group, if any.
+    state : str
+        "ready", "cordoned", "not_ready" or "unknown". Only a ready node receives pods.
+    cordoned, removing : bool
+        Whether it is marked unschedulable, and whether `ClusterActions.remove_node` is draining it.
+    labels : mapping of str to str
+        Its labels.
+    allocatable, requested : mapping of str to int
+        The capacity for pods and the requests of its pods, by resource: "cpu" in mCPU, "memory" in bytes, and "pods"
+        and extended resources in their base units.
+    """
+
+    name: str
+    group: str | None
+    state: str
+    cordoned: bool
+    removing: bool
+    labels: Mapping[str, str]
+    allocatable: Mapping[str, int]
+    requested: Mapping[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class WorkloadStatus:
+    """A snapshot of a workload. Terminating pods are not counted.
+
+    Attributes
+    ----------
+    name, namespace, kind : str
+        The name, namespace and kind, such as "Deployment".
+    replicas : int
+        The desired number of pods. For a Job, its parallelism; for a DaemonSet, its current number of pods.
+    ready, pending, sampled : int
+        The numbers of pods that are ready, that have no node, and that have a usage sample.
+    cpu_request_milli, memory_request_bytes : int
+        The requests of one new pod.
+    cpu_usage_milli, memory_usage_bytes : int or None
+        The total usage of the sampled pods, or None if there are none.
+    """
+
+    name: str
+    namespace: str
+    kind: str
+    replicas: int
+    ready: int
+    pending: int
+    sampled: int
+    cpu_request_milli: int
+    memory_request_bytes: int
+    cpu_usage_milli: int | None
+    memory_usage_bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeGroupStatus:
+    """A snapshot of a node group.
+
+    Attributes
+    ----------
+    name : str
+        The name of the group.
+    size : int
+        The number of nodes that `min_size` and `max_size` limit. It includes booting nodes, and excludes nodes that are
+        being removed.
+    booting, removing : int
+        The numbers of nodes that have not joined yet, and that are being drained for removal.
+    min_size, max_size : int
+        The limits of `size`.
+    price_per_hour : float
+        The price of one node.
+    """
+
+    name: str
+    size: int
+    booting: int
+    removing: int
+    min_size: int
+    max_size: int
+    price_per_hour: float

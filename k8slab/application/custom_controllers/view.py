@@ -1,0 +1,292 @@
+"""The read-only view of a cluster and its metrics that a custom controller receives."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from k8slab.application.custom_controllers.context import Call, Components, checked_name
+from k8slab.application.custom_controllers.events import ClusterEvent
+from k8slab.application.custom_controllers.snapshots import NodeGroupStatus, NodeStatus, PodStatus, WorkloadStatus
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState
+from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import UnknownName
+
+_PHASES: Final = tuple(phase.value for phase in POD_PHASES)
+_IS_FINISHED: Final = np.array([phase in ("succeeded", "failed") for phase in _PHASES])
+
+
+class ClusterView:
+    """A read-only view of the cluster and its metrics, valid during one call of `Controller.reconcile`.
+
+    Methods return snapshots, which can be kept. They reflect the earlier actions of the same call.
+
+    Parameters
+    ----------
+    call : Call
+        The current call. Views are created by k8slab.
+    events : tuple of ClusterEvent
+        The watched events since the previous call.
+    rng : numpy.random.Generator
+        The controller's random stream.
+
+    Attributes
+    ----------
+    time_s : float
+        The time in seconds: since the start of a simulation, or on the clock of an orchestrator.
+    events : tuple of ClusterEvent
+        The watched events since the previous call, oldest first.
+    rng : numpy.random.Generator
+        A random stream that depends only on the controller's name and the simulation's seed (0 in an orchestrator).
+    """
+
+    def __init__(self, call: Call, events: tuple[ClusterEvent, ...], rng: np.random.Generator) -> None:
+        self._call = call
+        self.time_s = call.now_ns / SECOND_NS
+        self.events = events
+        self.rng = rng
+
+    def workloads(self) -> list[WorkloadStatus]:
+        """Return all workloads.
+
+        Returns
+        -------
+        list of WorkloadStatus
+            The workloads in the order in which they were added.
+        """
+        return [self.workload(name) for name in self._call.parts().workloads.names]
+
+    def workload(self, name: str) -> WorkloadStatus:
+        """Return the replica counts and total usage of a workload.
+
+        Parameters
+        ----------
+        name : str
+            The name of a Deployment, StatefulSet, Job or DaemonSet.
+
+        Returns
+        -------
+        WorkloadStatus
+            A snapshot.
+
+        Raises
+        ------
+        UnknownName
+            If the workload does not exist.
+        """
+        parts = self._call.parts()
+        state, owner = parts.state, parts.owner(name)
+        spec, rows = parts.workloads.spec(owner), parts.workloads.pods(owner)
+        rows = rows[state.pod_alive[rows] & ~_IS_FINISHED[state.pod_phase[rows]] & (state.pod_leaving[rows] == 0)]
+        used, sampled = self._usage(parts, rows)
+        cpu, memory = used[:, sampled].sum(axis=1).tolist() if sampled.any() else (None, None)
+        cpu_request, memory_request = parts.workloads.request(owner)[_resources(state)].tolist()
+        return WorkloadStatus(
+            name, spec.namespace, spec.kind,
+            replicas=len(rows) if spec.kind == "DaemonSet" else parts.workloads.replicas(owner),
+            ready=int(np.count_nonzero(state.pod_ready_ns[rows] <= self._call.now_ns)),
+            pending=int(np.count_nonzero(state.pod_node[rows] < 0)), sampled=int(np.count_nonzero(sampled)),
+            cpu_request_milli=cpu_request, memory_request_bytes=memory_request, cpu_usage_milli=cpu,
+            memory_usage_bytes=memory,
+        )  # fmt: skip
+
+    def pods(
+        self, *, workload: str | None = None, node: str | None = None, phase: str | None = None
+    ) -> list[PodStatus]:
+        """Return the pods that match all the given filters.
+
+        Parameters
+        ----------
+        workload : str, optional
+            Only the pods of this workload.
+        node : str, optional
+            Only the pods that are bound to this node.
+        phase : {"pending", "running", "succeeded", "failed", "unknown"}, optional
+            Only the pods in this phase. By default, all pods that have not succeeded or failed.
+
+        Returns
+        -------
+        list of PodStatus
+            Snapshots, in a fixed order.
+
+        Raises
+        ------
+        UnknownName
+            If the workload, node or phase does not exist.
+        """
+        parts = self._call.parts()
+        state = parts.state
+        if phase is not None and phase not in _PHASES:
+            raise UnknownName("phase", phase, _PHASES)
+        rows = np.flatnonzero(state.pod_alive) if node is None else state.pods_on(parts.node_row(node))
+        if workload is not None:
+            rows = rows[state.pod_owner[rows] == parts.owner(workload)]
+        phases = state.pod_phase[rows]
+        return self._pods(parts, rows[~_IS_FINISHED[phases] if phase is None else phases == _PHASES.index(phase)])
+
+    def pod(self, name: str) -> PodStatus | None:
+        """Look up a pod.
+
+        Parameters
+        ----------
+        name : str
+            The name of the pod.
+
+        Returns
+        -------
+        PodStatus or None
+            A snapshot, or None if the pod does not exist.
+        """
+        parts = self._call.parts()
+        row = parts.state.pod_row(checked_name(name, "pod"))
+        return self._pods(parts, np.array([row], dtype=np.int64))[0] if row >= 0 else None
+
+    def nodes(self, *, group: str | None = None) -> list[NodeStatus]:
+        """Return the nodes that have joined the cluster.
+
+        Parameters
+        ----------
+        group : str, optional
+            Only the nodes of this node group.
+
+        Returns
+        -------
+        list of NodeStatus
+            Snapshots, oldest node first.
+
+        Raises
+        ------
+        UnknownName
+            If the group does not exist.
+        """
+        parts = self._call.parts()
+        chosen, groups = parts.state.node_alive, parts.nodes.group_of()
+        if group is not None:
+            chosen = chosen & (groups == parts.nodes.group_index(group))
+        return [_node(parts, row, int(groups[row])) for row in np.flatnonzero(chosen).tolist()]
+
+    def node(self, name: str) -> NodeStatus | None:
+        """Look up a node.
+
+        Parameters
+        ----------
+        name : str
+            The name of the node.
+
+        Returns
+        -------
+        NodeStatus or None
+            A snapshot, or None if the node does not exist.
+        """
+        parts = self._call.parts()
+        row = parts.state.node_row(checked_name(name, "node"))
+        return _node(parts, row, int(parts.nodes.group_of()[row])) if row >= 0 else None
+
+    def node_group(self, name: str) -> NodeGroupStatus:
+        """Return the size and limits of a node group.
+
+        Parameters
+        ----------
+        name : str
+            The name of the group.
+
+        Returns
+        -------
+        NodeGroupStatus
+            A snapshot.
+
+        Raises
+        ------
+        UnknownName
+            If the group does not exist.
+        """
+        manager = self._call.parts().nodes
+        index = manager.group_index(name)
+        group, (nodes, booting, removing) = manager.groups[index], manager.sizes(index)
+        return NodeGroupStatus(
+            name, nodes + booting, booting, removing, group.min_size, group.max_size, group.price_per_hour
+        )
+
+    def metric(self, name: str) -> float | None:
+        """Return the current value of a custom metric.
+
+        Parameters
+        ----------
+        name : str
+            In a simulation, a key of the controller's `metric_sources`. In an orchestrator, a name that was passed to
+            ``orchestrator.metrics.report_metric``.
+
+        Returns
+        -------
+        float or None
+            The value to three decimal places, or None if the metric currently has no value.
+
+        Raises
+        ------
+        UnknownName
+            In a simulation, if the metric has no source.
+        """
+        try:
+            return self._call.parts().metrics.values(name, self._call.now_ns)[0] / 1000
+        except MetricUnavailable:
+            return None
+
+    def __repr__(self) -> str:
+        return f"<ClusterView of controller {self._call.controller!r} at {self.time_s:g} s>"
+
+    def _usage(self, parts: Components, rows: Ints) -> tuple[Ints, Mask]:
+        """Return the pods' CPU and memory usage, int64[2, n], and which of them have a sample, bool[n]."""
+        if not len(rows):
+            return np.zeros((2, 0), dtype=np.int64), np.zeros(0, dtype=np.bool_)
+        used, taken_ns = parts.metrics.resources(rows, _resources(parts.state), self._call.now_ns)
+        return used, (taken_ns != NEVER) & (parts.state.pod_node[rows] >= 0)
+
+    def _pods(self, parts: Components, rows: Ints) -> list[PodStatus]:
+        state, workloads = parts.state, parts.workloads.names
+        columns, (used, sampled) = state.pod_columns(rows), self._usage(parts, rows)
+        terminating = state.pod_leaving[rows] != 0
+        ready = (state.pod_ready_ns[rows] <= self._call.now_ns) & ~terminating
+        requests, usage = columns.requests[:, _resources(state)].tolist(), used.T.tolist()
+        pods = []
+        for k, row in enumerate(rows.tolist()):
+            owner, node = int(state.pod_owner[row]), int(state.pod_node[row])
+            cpu, memory = usage[k] if sampled[k] else (None, None)
+            pods.append(
+                PodStatus(
+                    state.pod_name(row), columns.namespaces[k] or "default", workloads[owner] if owner >= 0 else None,
+                    state.node_name(node) if node >= 0 else None, _PHASES[state.pod_phase[row]], bool(ready[k]),
+                    bool(terminating[k]), int(state.pod_restarts[row]), int(columns.priority[k]), columns.labels_of(k),
+                    requests[k][0], requests[k][1], cpu, memory,
+                )
+            )  # fmt: skip
+        return pods
+
+
+def is_cordoned(state: ClusterStatePort, node_row: int) -> bool:
+    """Return whether a node is marked unschedulable. An unreachable node has only the taint."""
+    tainted = any(taint.key == UNSCHEDULABLE for taint in state.node_taints(node_row))
+    return tainted or NODE_STATES[state.node_state[node_row]] is NodeState.CORDONED
+
+
+def _node(parts: Components, row: int, group: int) -> NodeStatus:
+    state = parts.state
+    allocatable, requested = (
+        dict(zip(state.schema.names, amounts[:, row].tolist(), strict=True))
+        for amounts in (state.allocatable, state.requested)
+    )
+    return NodeStatus(
+        state.node_name(row), parts.nodes.groups[group].name if group >= 0 else None,
+        NODE_STATES[state.node_state[row]].value, is_cordoned(state, row), parts.nodes.is_removing(row),
+        state.node_labels(row), allocatable, requested,
+    )  # fmt: skip
+
+
+def _resources(state: ClusterStatePort) -> list[int]:
+    return [state.schema.index(CPU), state.schema.index(MEMORY)]

@@ -1,0 +1,134 @@
+"""Custom controllers in a simulation: their validation, a fresh copy for each run, and their wiring."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.application.custom_controllers.context import Components
+from k8slab.application.custom_controllers.node_manager import NodeManager
+from k8slab.application.custom_controllers.protocol import Controller, ControllerSettings, read_settings
+from k8slab.application.custom_controllers.runner import ControllerRunner
+from k8slab.domain.api_parsing import expect_list
+from k8slab.errors import InputError, StateConflict
+from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
+from k8slab.simulation.node_autoscaling.cloud import Cloud
+from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.pod_autoscaling.metrics import metrics_of
+from k8slab.simulation.runtime.fast_forward import FastForwarder
+from k8slab.units import format_duration
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+
+_MUTABLE: Final = (list, dict, set, deque, np.ndarray, np.random.Generator)
+_ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
+_MAX_VALUE_LENGTH: Final = 400
+
+
+def checked_controllers(controllers: Iterable[Controller]) -> tuple[Controller, ...]:
+    """Validate controllers and return copies, which later changes to the originals do not affect."""
+    items = expect_list(controllers, "controllers", "controllers")
+    names = [read_settings(item).name for item in items]
+    for name in names:
+        if names.count(name) > 1:
+            raise InputError(f"two controllers are named {name!r}; give each its own `name` attribute")
+    return fresh_copies(items)
+
+
+def fresh_copies(controllers: Sequence[Controller]) -> tuple[Controller, ...]:
+    """Return deep copies. Objects that the controllers share with each other stay shared among the copies."""
+    memo: dict[int, Any] = {}
+    copies = []
+    for controller in controllers:
+        try:
+            copy = deepcopy(controller, memo)
+            # A class attribute such as `history = []` would otherwise carry state from one run to the next.
+            for key, value in _class_attributes(controller).items():
+                if isinstance(value, _MUTABLE) and hasattr(copy, "__dict__") and key not in vars(copy):
+                    vars(copy)[key] = deepcopy(value, memo)
+        except Exception as error:
+            raise InputError(
+                f"controller {read_settings(controller).name!r} cannot be copied ({error}), and each run needs a fresh "
+                "copy. Create files, locks and connections in reconcile, or define __deepcopy__."
+            ) from error
+        copies.append(copy)
+    return tuple(copies)
+
+
+def describe_controller(controller: Controller) -> str:
+    """Return the class and public attributes of a controller, as text that is the same in every process."""
+    slots = [key for kind in type(controller).__mro__ for key in getattr(kind, "__slots__", ())]
+    values = {key: getattr(controller, key) for key in slots if hasattr(controller, key)}
+    constants = {
+        key: value for key, value in _class_attributes(controller).items() if not hasattr(type(value), "__get__")
+    }
+    values = {**constants, **values, **getattr(controller, "__dict__", {})}
+    arguments = ", ".join(f"{key}={_describe(values[key])}" for key in sorted(values) if not key.startswith("_"))
+    return f"{type(controller).__name__}({arguments})"
+
+
+def _class_attributes(controller: object) -> dict[str, Any]:
+    classes = reversed(type(controller).__mro__)
+    return {key: value for kind in classes for key, value in vars(kind).items() if not key.startswith("__")}
+
+
+def _describe(value: object) -> str:
+    text = repr(sorted(value, key=repr) if isinstance(value, set | frozenset) else value)
+    text = _ADDRESS.sub("", text)
+    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]}..."
+
+
+def build_controllers(world: World, controllers: Sequence[Controller], autoscalers: Sequence[object]) -> None:
+    """Add fresh copies of the controllers to a run, after its autoscalers. Stores them in `world.controllers`."""
+    copies = fresh_copies(controllers)
+    settings = [read_settings(copy) for copy in copies]
+    has_node_autoscaler = "cloud" in world.parts
+    cloud = _ensure_cloud(world, settings)
+    evictor, _ = ensure_evictor(world)
+    has_karpenter = any(isinstance(autoscaler, Karpenter) for autoscaler in autoscalers)
+    nodes = NodeManager(
+        world.state, world.sink, evictor, cloud, partial(node_bound_pods, world),
+        report_failures=not has_node_autoscaler,
+        launch_error="Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else "",
+    )  # fmt: skip
+    world.calendar.add(nodes)
+    for copy, own in zip(copies, settings, strict=True):
+        metrics = metrics_of(world, own.metric_sources)
+        components = Components(world.state, world.sink, world.workloads, evictor, nodes, metrics)
+        rng = world.streams.generator(f"controllers/{own.name}")
+        try:
+            world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration))
+        except StateConflict:
+            raise InputError(f"controller {own.name!r} has the name of a built-in controller; rename it") from None
+        world.controllers[own.name] = copy
+
+
+def _ensure_cloud(world: World, settings: Sequence[ControllerSettings]) -> Cloud | None:
+    """Return the node autoscaler's cloud, or else one for the controllers' node groups, if they have any."""
+    groups: list[NodeGroup] = []
+    for group in (group for own in settings for group in own.groups):
+        if group not in groups:
+            groups.append(group)
+    cloud: Cloud | None = world.parts.get("cloud")
+    if cloud is not None:
+        for group in groups:
+            if group not in cloud.node_groups:
+                raise InputError(
+                    f"a controller declares {group}, which the node autoscaler does not have. A run has one set of "
+                    "node groups: pass the same group to both, or remove the node autoscaler."
+                )
+    elif groups:
+        check_groups(groups)
+        cloud = world.parts["cloud"] = Cloud(world, tuple(groups))
+        world.calendar.add(cloud)
+        if isinstance(world.calendar.fast_forwarder, FastForwarder):
+            world.calendar.fast_forwarder.add_cloud(cloud)
+    return cloud
