@@ -148,7 +148,7 @@ def test_dust_of_float_sums_is_no_request():
 @pytest.mark.parametrize("convert", [units.cores_to_milli, units.mib_to_bytes])
 @pytest.mark.parametrize("bad", [-0.5, float("nan"), float("inf")])
 def test_no_negative_or_endless_amounts(convert, bad):
-    with pytest.raises(QuantityError, match="wanted a number that is 0 or more"):
+    with pytest.raises(QuantityError, match="expected a finite number, 0 or more"):
         convert(bad)
 
 

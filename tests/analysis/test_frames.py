@@ -68,10 +68,10 @@ def test_a_frame_as_written_passes() -> None:
 @pytest.mark.parametrize(
     ("change", "complaint"),
     [
-        ({"policy": None}, "wants"),
+        ({"policy": None}, r"has columns .*, expected \['policy'"),
         ({"extra": [1]}, "'extra' is not in the dictionary"),
-        ({"distinguishable": [0]}, "distinguishable is int64, wants bool"),
-        ({"metric": [7]}, "metric is int64, wants string"),
+        ({"distinguishable": [0]}, "distinguishable is int64, not bool"),
+        ({"metric": [7]}, "metric is int64, not string"),
     ],
 )
 def test_a_frame_that_is_not_as_written_fails(change: dict[str, list[object] | None], complaint: str) -> None:
@@ -81,7 +81,7 @@ def test_a_frame_that_is_not_as_written_fails(change: dict[str, list[object] | N
 
 
 def test_order_of_columns_is_part_of_the_promise() -> None:
-    with pytest.raises(AssertionError, match="wants"):
+    with pytest.raises(AssertionError, match=r"has columns .*, expected \['policy'"):
         check_frame("comparison.differences", pd.DataFrame(DIFFERENCES)[list(reversed(DIFFERENCES))])
 
 

@@ -159,7 +159,7 @@ def test_packing_hatches_what_is_stranded_and_greys_what_no_pod_explains() -> No
     tops = [bar.get_y() + bar.get_height() for bar in lost]
     assert tops == pytest.approx([bar.get_height() for bar in outline])
     assert [bar.get_height() for bar in foreign] == [0.0, 0.0, 1.0, 0.0]
-    assert ax.get_ylabel() == "memory (GiB)"
+    assert ax.get_ylabel() == "Memory (GiB)"
     assert "free, stranded" in legend_texts(ax)
     assert "unattributed" in legend_texts(ax)
 
@@ -172,7 +172,7 @@ def test_packing_shows_few_of_many_nodes_and_refuses_what_isnt_there() -> None:
     assert len(ax.containers[0]) == 10
     with pytest.raises(UnknownName, match="did you mean 'memory'"):
         placement.plot.packing(resource="memroy")
-    with pytest.raises(InputError, match="one node or more"):
+    with pytest.raises(InputError, match="nodes=0; expected at least 1"):
         placement.plot.packing(nodes=0)
 
 
@@ -213,7 +213,7 @@ def test_distributions_of_several_placements_are_named() -> None:
     ax = plots.utilization_distribution([first, second])
     assert legend_texts(ax) == ["pack", "pack, seed 7"]
     assert ax.get_title(loc="left") == "Node utilization: memory"
-    with pytest.raises(InputError, match="no placements"):
+    with pytest.raises(InputError, match="expected at least one placement"):
         plots.utilization_distribution([])
     with pytest.raises(UnknownName, match="did you mean 'gpu'"):
         plots.utilization_distribution(small_placement(), "gpus")
@@ -268,7 +268,7 @@ def test_waterfall_adds_up_to_the_totals() -> None:
     assert [(bar.get_x(), bar.get_width()) for bar in runner_up] == [(0, 63), (63, 85), (0, 148)]
     assert legend_texts(ax) == ["a (chosen)", "b (runner-up)"]
     assert [text for text in texts(ax) if text[0] in "+\N{MINUS SIGN}"] == ["\N{MINUS SIGN}3", "+5", "+2"]
-    assert "It leads the runner-up by 2 points." in texts(ax)
+    assert "The chosen node leads the runner-up by 2 points." in texts(ax)
 
 
 def kube_decision(node: str = "") -> Any:
@@ -311,13 +311,13 @@ def test_waterfall_leaves_its_bars_room_beside_long_names(node: str) -> None:
 
 def test_waterfall_of_one_point() -> None:
     frame = decision().frame.assign(total=[150.0, 149.0, np.nan])
-    assert "It leads the runner-up by 1 point." in texts(plots.waterfall(decision(frame=frame)))
+    assert "The chosen node leads the runner-up by 1 point." in texts(plots.waterfall(decision(frame=frame)))
 
 
 def test_a_node_that_others_had_to_leave_shows_what_was_in_the_way() -> None:
     frame = decision().frame.assign(total=np.nan, reason=["Insufficient cpu"] * 3)
     ax = plots.waterfall(decision(frame=frame, runner_up=None))
-    assert ax.get_title(loc="left") == "Why web found a only when others had to go"
+    assert ax.get_title(loc="left") == "web needs preemption on a"
     assert [bar.get_width() for bar in ax.containers[0]] == [3]
 
 
@@ -327,7 +327,7 @@ def test_waterfall_without_a_runner_up_or_a_node() -> None:
     refused = plots.waterfall(decision(chosen=None, runner_up=None))
     assert [bar.get_width() for bar in refused.containers[0]] == [1, 1]
     assert [tick.get_text() for tick in refused.get_yticklabels()] == ["Insufficient cpu", "Insufficient gpu"]
-    assert refused.get_xlabel() == "nodes that refused it, of 3"
+    assert refused.get_xlabel() == "Rejected nodes (of 3)"
 
 
 def test_results_carry_their_plots() -> None:

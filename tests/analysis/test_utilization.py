@@ -275,5 +275,5 @@ def test_utilization_over_time_by_hand() -> None:
     assert frame["cpu_requested_milli"].tolist() == [1000.0, 250.0, 0.0, 250.0]
     assert frame["cpu_utilization_percent"].tolist() == [50.0, 25.0, 0.0, 25.0]
     assert frame["pods_utilization_percent"].isna().tolist() == [False, True, False, True]
-    with pytest.raises(InputError, match="rising edges"):
+    with pytest.raises(InputError, match="increasing window edges"):
         utilization_over_time(requests, np.array([0, 5]), np.array([10, 15]), [0, 0])

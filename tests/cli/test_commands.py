@@ -148,7 +148,7 @@ def test_the_main_job(tmp_path: Path) -> None:
         (["--order", "shuffeld"], "shuffeld"),
         (["--baseline", "best-fti"], "did you mean 'best-fit'?"),
         (["--polcy", "best-fit"], "No such option: --polcy"),
-        (["--workload", "pods.csv"], "--workload needs a --cluster"),
+        (["--workload", "pods.csv"], "--workload requires --cluster"),
         (["--cluster", "none.csv"], "cannot read a cluster from 'none.csv': there is no such file"),
         (["--cluster", "none.csv", "--workload", "none.csv"], "none.csv"),
         (["--cluster", "none.json"], "none.json"),
@@ -159,7 +159,7 @@ def test_bad_options(arguments: Sequence[str], message: str, tmp_path: Path) -> 
 
 
 def test_nodes_alone_are_not_enough(inputs: list[str], tmp_path: Path) -> None:
-    fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods in it: give --workload too")
+    fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods; give --workload too")
 
 
 def test_an_unknown_command_has_the_nearest() -> None:
@@ -186,7 +186,7 @@ def test_pods_that_fit_nowhere_are_a_result_and_an_error(command: list[str], inp
     assert result.exit_code == 2
     assert out.exists()
     told = " ".join(result.stderr.split())
-    assert "error: none of the 2 pods found a node; the first request that failed, of vast-" in told
+    assert "error: none of the 2 pods could be scheduled. For example, vast-" in told
     assert ": 0/12 nodes are available: 12 Insufficient cpu." in told
 
 

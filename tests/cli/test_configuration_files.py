@@ -63,7 +63,7 @@ def test_configuration_is_found_in_any_wrapping(text, encoding):
 
 @pytest.mark.parametrize(("documents", "message"), [
     ([CONFIG, CONFIG_MAP], r"2 objects .*\(document 1; document 2, ConfigMap key 'scheduler.conf'\)"),
-    ([{"kind": "ConfigMap"}, {"kind": "Role"}], "found ConfigMap, Role; wanted KubeSchedulerConfiguration"),
+    ([{"kind": "ConfigMap"}, {"kind": "Role"}], "found ConfigMap, Role; expected KubeSchedulerConfiguration"),
     ([{"kind": "ConfigMap", "data": {"c": TEXT + "a: ["}}], "ConfigMap key 'c': not YAML"),
     ([], "found no document"),
 ])  # fmt: skip

@@ -171,7 +171,7 @@ def test_ctrl_c_during_the_second_policy_saves_the_first_run(monkeypatch):
     monkeypatch.setattr("k8slab.experiments.runtime.run.Run.counterfactual", raising(KeyboardInterrupt))
     result = CliRunner().invoke(app, [*SIMULATE, "--against", "best-fit"])
     assert result.exit_code == 2
-    assert "the frames of the finished run are saved" in result.stderr
+    assert "the tables of the finished run are saved" in result.stderr
     assert pd.read_csv("simulation/pods.csv")["pod"].tolist() == ["'=1+1"]
 
 

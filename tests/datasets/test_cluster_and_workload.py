@@ -131,8 +131,8 @@ def test_synthetic_pods_all_fit_nodes_of_very_different_shapes(policy):
     [
         (Cluster.of(["n"], [[4000], [GIB], [5]]), "nodes allow 5 more pods"),
         (Cluster.of(["n"], [[4000], [GIB], [110]], states=[3]), "no node is ready, uncordoned and untainted"),
-        (Cluster.of(["n"], [[4000], [GIB], [110]], foreign=[[3500], [0], [0]]), "its cpu is 80% taken already"),
-        (Cluster.of(["n"], [[4000], [0], [110]]), "its memory is 70% taken already"),
+        (Cluster.of(["n"], [[4000], [GIB], [110]], foreign=[[3500], [0], [0]]), "80% of its cpu is already in use"),
+        (Cluster.of(["n"], [[4000], [0], [110]]), "70% of its memory is already in use"),
     ],
 )
 def test_a_workload_that_can_not_be_sized_says_why(cluster, message):
@@ -143,7 +143,7 @@ def test_a_workload_that_can_not_be_sized_says_why(cluster, message):
 @pytest.mark.parametrize("bad", [0, -1, 1.5, "3", True])
 def test_counts_are_whole_numbers(bad):
     for make in (Cluster.synthetic, Workload.synthetic, lambda n: Workload.synthetic(5, classes=n)):
-        with pytest.raises(InputError, match="wanted a whole number, 1 or more"):
+        with pytest.raises(InputError, match="expected an integer, 1 or more"):
             make(bad)
 
 
@@ -192,13 +192,14 @@ def test_a_full_frame_makes_a_cluster():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: Workload.synthetic(5, seed="a"), "seed='a': wanted a whole number, 0 or more"),
-        (lambda: Cluster.synthetic(5, seed=-1), "seed=-1: wanted a whole number, 0 or more"),
-        (lambda: Workload.synthetic(5, cluster=3), "cluster is a int; wanted a k8slab.Cluster, or None"),
-        (lambda: Workload.synthetic(5).take([0, 7]), "there is no row 7 among 5 pods, which begin with row 0"),
-        (lambda: Workload.synthetic(5).take([-6]), "there is no row -6 among 5 pods"),
-        (lambda: Workload.synthetic(5).take([0.5]), r"rows are float64 of shape \(1,\); wanted row numbers, or a bool"),
-        (lambda: Workload.synthetic(5).take([True]), r"rows are bool of shape \(1,\); .* a bool for each of 5 pods"),
+        (lambda: Workload.synthetic(5, seed="a"), "seed='a'; expected an integer, 0 or more"),
+        (lambda: Cluster.synthetic(5, seed=-1), "seed=-1; expected an integer, 0 or more"),
+        (lambda: Workload.synthetic(5, cluster=3), "cluster is a int; expected a k8slab.Cluster, or None"),
+        (lambda: Workload.synthetic(5).take([0, 7]), "row 7 is out of range for 5 pods; rows start at 0"),
+        (lambda: Workload.synthetic(5).take([-6]), "row -6 is out of range for 5 pods"),
+        (lambda: Workload.synthetic(5).take([0.5]),
+         r"rows are float64 of shape \(1,\); expected row numbers, or a mask"),
+        (lambda: Workload.synthetic(5).take([True]), r"rows are bool of shape \(1,\); .* a mask of length 5"),
     ],
 )
 def test_what_makes_no_pods_is_told(make, message):
@@ -233,7 +234,7 @@ def test_gpus_may_be_quantities_as_cpu_and_memory_may():
     assert (cluster.schema.names[3:], cluster.allocatable[3].tolist()) == (("gpu",), [4000])
     pods = {"pod": ["p", "q"], "cpu": [1, 1], "memory": ["1Gi", "1Gi"], "gpu": ["500m", 2]}
     assert Workload.from_frame(pods).requests[:, 3].tolist() == [500, 2000]
-    with pytest.raises(InputError, match="it has both 'gpu_milli' and 'gpu'; wanted one of them"):
+    with pytest.raises(InputError, match="it has both 'gpu_milli' and 'gpu'; expected one of them"):
         Workload.from_frame({**pods, "gpu_milli": [500, 2000]})
 
 
@@ -243,23 +244,24 @@ NODES = {"node": ["a", "b", "c"], "cpu_milli": [1000, 2000, 3000], "memory_bytes
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"cpu_milli": [1000, -5, 3000]}, "row 1 (node 'b'): cpu_milli is -5; wanted a whole number of mCPU, 0 or"),
-        ({"cpu_milli": [1000, 2000, float("nan")]}, "row 2 (node 'c'): cpu_milli is missing; wanted a whole number"),
+        ({"cpu_milli": [1000, -5, 3000]}, "row 1 (node 'b'): cpu_milli is -5; expected a whole number of mCPU, 0 or"),
+        ({"cpu_milli": [1000, 2000, float("nan")]}, "row 2 (node 'c'): cpu_milli is missing; expected a whole number"),
         ({"cpu_milli": [1000, 2000, None]}, "row 2 (node 'c'): cpu_milli is missing"),
-        ({"cpu_milli": [1000, 2000, 0.5]}, "row 2 (node 'c'): cpu_milli is 0.5; wanted a whole number of mCPU"),
-        ({"cpu_milli": [1000, "500m", 1]}, "row 1 (node 'b'): cpu_milli is '500m'; wanted a whole number of mCPU"),
-        ({"memory_bytes": [1, 2, 2**53]}, "memory_bytes is 9007199254740992; wanted a whole number of bytes"),
+        ({"cpu_milli": [1000, 2000, 0.5]}, "row 2 (node 'c'): cpu_milli is 0.5; expected a whole number of mCPU"),
+        ({"cpu_milli": [1000, "500m", 1]}, "row 1 (node 'b'): cpu_milli is '500m'; expected a whole number of mCPU"),
+        ({"memory_bytes": [1, 2, 2**53]}, "memory_bytes is 9007199254740992; expected a whole number of bytes"),
         ({"memory_bytes": [1, 2, 10**30]}, "row 2 (node 'c'): memory_bytes is 1000"),
-        ({"memory_bytes": [1, float("inf"), 2]}, "row 1 (node 'b'): memory_bytes is inf; wanted a whole number"),
-        ({"pods": [1, 2, "many"]}, "row 2 (node 'c'): pods is 'many'; wanted a whole number, 0 or more"),
+        ({"memory_bytes": [1, float("inf"), 2]}, "row 1 (node 'b'): memory_bytes is inf; expected a whole number"),
+        ({"pods": [1, 2, "many"]}, "row 2 (node 'c'): pods is 'many'; expected a whole number, 0 or more"),
         ({"node": ["a", "b", "a"]}, "row 2: node 'a' already appears in row 0. Give each node its own name"),
-        ({"node": ["a", None, "c"]}, "row 1: node is missing; wanted a name"),
-        ({"node": ["a", "", "c"]}, "row 1: node is ''; wanted a name"),
-        ({"state": ["ready", "Redy", None]}, "row 1 (node 'b'): state is 'Redy'; wanted one of ready, not_ready"),
-        ({"taints": ["", "a=b:NoSchedul", ""]}, "row 1 (node 'b'): taints is 'a=b:NoSchedul'; wanted key=value:Effect"),
+        ({"node": ["a", None, "c"]}, "row 1: node is missing; expected a name"),
+        ({"node": ["a", "", "c"]}, "row 1: node is ''; expected a name"),
+        ({"state": ["ready", "Redy", None]}, "row 1 (node 'b'): state is 'Redy'; expected one of ready, not_ready"),
+        ({"taints": ["", "a=b:NoSchedul", ""]},
+         "row 1 (node 'b'): taints is 'a=b:NoSchedul'; expected key=value:Effect"),
         ({"foreign:fpga": [1, 2, 3]}, "column 'foreign:fpga' names no resource"),
-        ({"cpu": ["1", "2", "3"]}, "it has both 'cpu_milli' and 'cpu'; wanted one of them"),
-        ({"array:tag": ["x", "y", "z"]}, "array 'tag' holds"),
+        ({"cpu": ["1", "2", "3"]}, "it has both 'cpu_milli' and 'cpu'; expected one of them"),
+        ({"array:tag": ["x", "y", "z"]}, "array 'tag' has dtype object; expected numbers"),
     ],
 )
 def test_a_bad_frame_says_where_and_what(change, message):
@@ -277,20 +279,22 @@ def test_floats_ask_what_they_print(dtype):
 
 def test_a_bad_quantity_in_a_frame_says_where():
     frame = {"pod": ["a", "b"], "cpu": ["1", "1x"], "memory": ["1Gi", "2Gi"]}
-    with pytest.raises(QuantityError, match=r"a frame, row 1, column cpu: '1x' is no quantity; wanted a Kubernetes"):
+    with pytest.raises(
+        QuantityError, match=r"a frame, row 1, column cpu: '1x' is not a quantity; expected a Kubernetes"
+    ):
         Workload.from_frame(frame)
-    with pytest.raises(InputError, match=r"row 1 \(pod 'b'\): cpu is -1; wanted 0 or more and below 2\^53 mCPU"):
+    with pytest.raises(InputError, match=r"row 1 \(pod 'b'\): cpu is -1; expected 0 or more and below 2\^53 mCPU"):
         Workload.from_frame({**frame, "cpu": [1, -1]})
-    with pytest.raises(InputError, match=r"row 0 \(pod 'a'\): cpu is missing; wanted a quantity such as"):
+    with pytest.raises(InputError, match=r"row 0 \(pod 'a'\): cpu is missing; expected a quantity such as"):
         Workload.from_frame({**frame, "cpu": [None, 1]})
 
 
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"priority": [0, 2**31]}, "row 1 (pod 'b'): priority is 2147483648; wanted a whole number from -2,147,"),
-        ({"priority": [0, "high"]}, "row 1 (pod 'b'): priority is 'high'; wanted a whole number"),
-        ({"tolerations": [":NoSchedule", ""]}, "row 0 (pod 'a'): tolerations is ':NoSchedule'; wanted key=value:"),
+        ({"priority": [0, 2**31]}, "row 1 (pod 'b'): priority is 2147483648; expected a whole number from -2,147,"),
+        ({"priority": [0, "high"]}, "row 1 (pod 'b'): priority is 'high'; expected a whole number"),
+        ({"tolerations": [":NoSchedule", ""]}, "row 0 (pod 'a'): tolerations is ':NoSchedule'; expected key=value:"),
     ],
 )
 def test_a_bad_workload_frame_says_where_and_what(change, message):
@@ -314,9 +318,9 @@ def test_an_empty_frame_is_refused():
     for read in (Cluster.from_frame, Workload.from_frame):
         with pytest.raises(InputError, match="no columns at all"):
             read(pd.DataFrame())
-    with pytest.raises(InputError, match="it has no rows; wanted at least one node"):
+    with pytest.raises(InputError, match="it has no rows; expected at least one node"):
         Cluster.from_frame(pd.DataFrame(NODES).head(0))
-    with pytest.raises(InputError, match="no table of nodes"):
+    with pytest.raises(InputError, match="not a table of nodes"):
         Cluster.from_frame({"node": ["a"], "cpu_milli": [1, 2]})
 
 
@@ -522,9 +526,9 @@ def test_what_is_not_there_or_not_writable_is_said(tmp_path):
     workload = Workload.synthetic(2)
     with pytest.raises(InputError, match="there is no such file"):
         Workload.load(tmp_path / "none.csv")
-    with pytest.raises(InputError, match=r"wanted a name that ends in \.csv, \.csv\.gz or \.parquet"):
+    with pytest.raises(InputError, match=r"expected a name that ends in \.csv, \.csv\.gz or \.parquet"):
         Workload.load(__file__)
-    with pytest.raises(InputError, match=r"wanted a name that ends in \.csv"):
+    with pytest.raises(InputError, match=r"expected a name that ends in \.csv"):
         workload.save(tmp_path / "pods.xlsx")
     with pytest.raises(OutputError, match="cannot write the workload to"):
         workload.save(tmp_path / "no" / "such" / "pods.csv")
@@ -543,7 +547,7 @@ def test_bound_pods_on_an_unknown_node_are_refused(tmp_path):
     path = tmp_path / "nodes.csv"
     Cluster.of(["a"], [[1000], [GIB], [110]]).save(path)
     (tmp_path / "nodes.bound.csv").write_text("pod,node,cpu_milli,memory_bytes\np,b,1,1\n")
-    with pytest.raises(InputError, match=r"nodes\.bound\.csv, line 2 \(pod 'p'\): node is 'b'; wanted a node of the"):
+    with pytest.raises(InputError, match=r"nodes\.bound\.csv, line 2 \(pod 'p'\): node is 'b'; expected a node of the"):
         Cluster.load(path)
 
 
@@ -607,7 +611,7 @@ def test_a_wider_schema_adds_nothing():
 
 def test_arrays_are_checked():
     cluster = Cluster.synthetic(3)
-    with pytest.raises(InputError, match=r"array 'x' has shape \(2,\); wanted one value for each of 3 nodes"):
+    with pytest.raises(InputError, match=r"array 'x' has shape \(2,\); expected one value for each of 3 nodes"):
         cluster.with_arrays(x=[1, 2])
     assert cluster.with_arrays(x=[1, 2, 3]).with_arrays(y=[True] * 3).arrays.keys() == {"x", "y"}
     assert cluster.arrays == {}

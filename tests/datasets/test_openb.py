@@ -116,13 +116,13 @@ def test_files_can_be_named(folder, monkeypatch):
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("12000,", "-12000,", r"default\.csv, line 3 \(pod 'p-1'\): cpu_milli is -12000; wanted a whole number"),
-        ("2,1000", "2,1001", r"line 3 \(pod 'p-1'\): gpu_milli is 1001; wanted milli of each GPU, 1000 or less"),
+        ("12000,", "-12000,", r"default\.csv, line 3 \(pod 'p-1'\): cpu_milli is -12000; expected a whole number"),
+        ("2,1000", "2,1001", r"line 3 \(pod 'p-1'\): gpu_milli is 1001; expected milli-GPU per device, 1000 or less"),
         ("16384", "9007199254740", r"line 3, column memory_mib: '9007199254740Mi' is beyond int64"),
         ("p-1", "p-0", r"line 3: pod 'p-0' already appears in line 2"),
         ("num_gpu", "gpus", r"default\.csv: no column 'num_gpu'; the nearest is 'gpus'\. Found: "),
-        ("p-1", "", r"line 3: name is missing; wanted a name"),
-        ("12288", "12288x", r"line 2, column memory_mib: '12288x' is no quantity"),
+        ("p-1", "", r"line 3: name is missing; expected a name"),
+        ("12288", "12288x", r"line 2, column memory_mib: '12288x' is not a quantity"),
     ],
 )
 def test_a_bad_cell_is_named_by_file_line_and_column(folder, old, new, message):
@@ -136,7 +136,7 @@ def test_what_is_not_there_is_said_with_what_is(folder):
         openb(folder, pods="defalt")
     with pytest.raises(InputError, match="there is no such folder"):
         openb(folder / "nowhere")
-    with pytest.raises(InputError, match=r"embedded are pods='default' and nodes='gpu' only; pass path=FOLDER"):
+    with pytest.raises(InputError, match=r"only pods='default' and nodes='gpu' are embedded; pass path=FOLDER"):
         openb(pods="gpuspec33")
     with pytest.raises(InputError, match="there is no such file"):
         openb(folder, pods="none.csv")

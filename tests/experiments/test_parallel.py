@@ -56,9 +56,9 @@ def test_what_a_task_raises_comes_through():
 
     with pytest.raises(UnknownName, match="did you mean 'best-fit'"):
         list(run_in_processes(fails, range(2), 2))
-    with pytest.raises(K8slabError, match="a worker process died"):
+    with pytest.raises(K8slabError, match="a worker process ran out of memory or was killed"):
         list(run_in_processes(os._exit, range(1, 3), 2))
-    with pytest.raises(InputError, match="workers=0: wanted 1 or more"):
+    with pytest.raises(InputError, match="workers=0: expected 1 or more"):
         list(run_in_processes(squared_by, range(2), 0))
 
 
@@ -78,13 +78,13 @@ def test_closing_the_iterator_cancels_running_tasks(tmp_path):
 
 
 SCRIPT = """
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 
 class Mine:
     def __call__(self, number):
         return 10 * number
 
-print(sorted(side_by_side(Mine(), range(3), 2)))
+print(sorted(run_in_processes(Mine(), range(3), 2)))
 """
 
 
@@ -103,11 +103,11 @@ def test_every_error_goes_from_one_process_to_another():
 
 INTERRUPTED = """
 import time
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 
 print("begins", flush=True)
 try:
-    list(side_by_side(time.sleep, [60, 60, 60], 2))
+    list(run_in_processes(time.sleep, [60, 60, 60], 2))
 except KeyboardInterrupt:
     print("stopped")
 """
@@ -129,14 +129,14 @@ def test_ctrl_c_ends_them_without_a_word(after_s, tmp_path):
 
 BUSY_WORKERS = """
 import os
-from k8slab.experiments.parallel import side_by_side
+from k8slab.experiments.parallel import run_in_processes
 
 def work(_):
     os.write(1, b"working\\n")
     while True:
         pass
 
-list(side_by_side(work, range(2), 2))
+list(run_in_processes(work, range(2), 2))
 """
 
 

@@ -100,7 +100,7 @@ def test_the_bars_show_the_classes_and_the_failures():
         assert max(ends) == pytest.approx(idle)
     ax = failure_bars(found["fgd"])
     assert [bar.get_width() for bar in ax.patches] == gpu_failures(found["fgd"])["pods"].tolist() == [2]
-    assert [tick.get_text() for tick in ax.get_yticklabels()] == ["0 cores, 0.6 of a GPU"]
+    assert [tick.get_text() for tick in ax.get_yticklabels()] == ["0 cores, 0.6 GPU"]
     nothing = k8slab.schedule(cluster_of([(9, 9, 2, 0)]), workload_of([(0, 600, 1, "")], [(0, 0)]), "fgd")
     assert not failure_bars(nothing).patches
 

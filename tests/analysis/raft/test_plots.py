@@ -48,7 +48,7 @@ def test_the_timeline_shows_who_led_when(run):
     ((begin, end),) = bars(ax, ROLE_COLORS["down"])
     assert (round(begin), round(end)) == (900, 1400)
     assert [label.get_text() for label in ax.get_yticklabels()] == ["n1", "n2", "n3", "n4", "n5"]
-    assert ax.get_xlabel() == "virtual time (ms)"
+    assert ax.get_xlabel() == "Simulated time (ms)"
 
 
 def test_the_timeline_shows_each_message_and_where_it_was_lost(run):

@@ -90,16 +90,18 @@ def test_bound_devices_survive_a_file(tmp_path):
     ("annotations", "message"),
     [
         ({"gpu_milli": "1100", "gpu_count": "1"},
-         r"Pod default/p: metadata\.annotations\.alibabacloud\.com/gpu-milli is '1100'; wanted a whole number from"),
-        ({"gpu_milli": "half"}, r"gpu-milli is 'half'; wanted a whole number from 0 to 1,000"),
-        ({"gpu_milli": "500", "gpu_count": "2"}, r"gpu-milli is '500'; wanted 1000: who asks 2 GPUs takes them whole"),
-        ({"gpu_milli": "500", "gpu_count": "-1"}, r"gpu-count is '-1'; wanted a whole number from 0 to 63"),
-        ({"gpu_count": "1"}, r"gpu-milli is None; wanted milli of each GPU, 1 to 1000"),
-        ({"gpu_milli": "500", "gpu_index": "first"}, r'gpu-index is \'first\'; wanted numbers of GPUs joined by -'),
-        ({"gpu_milli": "1000", "gpu_count": "2", "gpu_index": "1-1"}, r"gpu-index is '1-1'; wanted each GPU once"),
-        ({"gpu_milli": "500", "gpu_card_model": 4}, r"gpu-card-model is 4; wanted a text"),
+         r"Pod default/p: metadata\.annotations\.alibabacloud\.com/gpu-milli is '1100'; expected an integer from"),
+        ({"gpu_milli": "half"}, r"gpu-milli is 'half'; expected an integer from 0 to 1,000"),
+        ({"gpu_milli": "500", "gpu_count": "2"},
+         r"gpu-milli is '500'; expected 1000, because .* 2 GPUs takes whole devices"),
+        ({"gpu_milli": "500", "gpu_count": "-1"}, r"gpu-count is '-1'; expected an integer from 0 to 63"),
+        ({"gpu_count": "1"}, r"gpu-milli is None; expected milli-GPU per device, 1 to 1000"),
+        ({"gpu_milli": "500", "gpu_index": "first"}, r'gpu-index is \'first\'; expected GPU indices separated by -'),
+        ({"gpu_milli": "1000", "gpu_count": "2", "gpu_index": "1-1"},
+         r"gpu-index is '1-1'; expected distinct GPU indices"),
+        ({"gpu_milli": "500", "gpu_card_model": 4}, r"gpu-card-model is 4; expected a string"),
         ({"gpu_milli": "500", "gpu_index": "2"},
-         r"Pod default/p: its annotations say it has GPU 2, but Node n has 2, from 0 to 1"),
+         r"Pod default/p: its annotations assign GPU 2, but Node n has 2, from 0 to 1"),
     ],
 )  # fmt: skip
 def test_what_no_pod_can_ask_is_named_by_object_and_field(annotations, message):
@@ -108,7 +110,9 @@ def test_what_no_pod_can_ask_is_named_by_object_and_field(annotations, message):
 
 
 def test_a_node_of_too_many_gpus():
-    with pytest.raises(InputError, match=r"Node n: status\.allocatable\.alibabacloud\.com/gpu-count is 64; wanted 63"):
+    with pytest.raises(
+        InputError, match=r"Node n: status\.allocatable\.alibabacloud\.com/gpu-count is 64; expected at most 63"
+    ):
         Cluster.from_kubernetes(dump(shared_node(count="64")))
 
 
@@ -118,5 +122,5 @@ def test_a_label_that_names_no_device():
     )
     frame = cluster.bound.to_frame().assign(**{"label:gpu-index": "7"})
     odd = replace(cluster, bound=Workload.from_frame(frame))
-    with pytest.raises(InputError, match=r"pod 'default/p': label 'gpu-index' is '7'; wanted devices of node 'a'"):
+    with pytest.raises(InputError, match=r"pod 'default/p': label 'gpu-index' is '7'; expected device .* 'a' is 2"):
         odd.new_state()

@@ -130,7 +130,7 @@ def test_a_dump_makes_a_cluster():
     assert cluster.bound.tolerations[1] == (Toleration("", "Exists"),)
     assert cluster.requested().T.tolist() == [[200, 2**21, 2, 0], [2000, 2**30, 1, 0]]
     assert cluster.source == (
-        "a dump: 2 nodes, 3 bound pods; passed over 1 pod without a node, 2 finished pods, "
+        "a dump: 2 nodes, 3 bound pods; skipped 1 pod without a node, 2 finished pods, "
         "1 pod on nodes that are not in it, 1 object of other kinds (CronJob)"
     )
     state = cluster.new_state()
@@ -212,7 +212,7 @@ def test_a_kind_of_another_api_group_is_another_kind():
     mesh = {"apiVersion": "serving.knative.dev/v1", "kind": "Service", "metadata": {"name": "s"}, "spec": "odd"}
     cluster = Cluster.from_kubernetes(dump(node("a"), mesh))
     assert cluster.objects.services == ()
-    assert "passed over 1 object of other kinds (serving.knative.dev/v1 Service)" in cluster.source
+    assert "skipped 1 object of other kinds (serving.knative.dev/v1 Service)" in cluster.source
 
 
 def test_yaml_of_several_documents(tmp_path):
@@ -282,7 +282,7 @@ def test_a_class_says_the_priority_that_a_manifest_leaves_out():
     assert Workload.from_kubernetes(dump(high, *defaults, *pods), "given").priority.tolist()[-2:] == [0, -5]
     there = Cluster.from_kubernetes(dump(high, node("a"), pod("p", "a", priorityClassName="high")))
     assert there.bound.priority.tolist() == [100]
-    with pytest.raises(InputError, match="PriorityClass high: value is 'much'; wanted a whole number"):
+    with pytest.raises(InputError, match="PriorityClass high: value is 'much'; expected an integer"):
         Workload.from_kubernetes(dump(one("high", "much"), *pods))
 
 
@@ -305,7 +305,7 @@ def test_pending_pods_and_all_pods():
     assert pending.priority.tolist() == [0, 7]
     everything = Workload.from_kubernetes(whole, which="all")
     assert sorted(everything.names) == [f"default/{name}" for name in ("held", "leaving", "new", "old", "there")]
-    assert pending.source == "a dump: 2 pending pods; passed over 4 other pods"
+    assert pending.source == "a dump: 2 pending pods; skipped 4 other pods"
     given = Workload.from_kubernetes(whole, which="given")
     assert list(given.names) == [f"default/{name}" for name in ("new", "old", "leaving", "held", "there")]
     assert given.leaving.tolist() == [0, 0, 1, 0, 0]
@@ -322,7 +322,7 @@ def test_kube_scheduler_leaves_other_schedulers_pods_alone():
     pending = Workload.from_kubernetes(whole)
     assert list(pending.names) == ["default/own", "default/unsaid", "default/plain"]
     assert pending.source == (
-        "a dump: 3 pending pods; passed over 2 pending pods of other schedulers (packer, volcano), 1 other pod"
+        "a dump: 3 pending pods; skipped 2 pending pods of other schedulers (packer, volcano), 1 other pod"
     )
     assert list(Workload.from_kubernetes(whole, scheduler="packer").names) == ["default/dense"]
     assert len(Workload.from_kubernetes(whole, "all")) == 6
@@ -351,34 +351,34 @@ CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
     ("made", "message"),
     [
         (changed(pod("p", "a"), CPU_OF_MAIN, "1x"),
-         "Pod default/p: spec.containers[0].resources.requests.cpu: '1x' is no quantity; wanted"),
+         "Pod default/p: spec.containers[0].resources.requests.cpu: '1x' is not a quantity; expected"),
         (changed(pod("p", "a"), CPU_OF_MAIN, "-1"),
-         "Pod default/p: spec.containers[0].resources.requests.cpu is '-1'; wanted 0 or more"),
+         "Pod default/p: spec.containers[0].resources.requests.cpu is '-1'; expected 0 or more"),
         (changed(pod("p", "a"), CPU_OF_MAIN, "9E"),
-         "Pod default/p: 9,000,000,000,000,000,000,000 of cpu; wanted less than 2^63"),
+         "Pod default/p: 9,000,000,000,000,000,000,000 of cpu; expected less than 2^63"),
         (changed(pod("p", "a"), CPU_OF_MAIN[:-1], ["1"]),
-         "Pod default/p: spec.containers[0].resources.requests is a list; wanted an object"),
+         "Pod default/p: spec.containers[0].resources.requests is a list; expected an object"),
         (changed(pod("p", "a"), CPU_OF_MAIN[:-2], "big"),
-         "Pod default/p: spec.containers[0].resources is a string; wanted an object"),
-        (changed(pod("p", "a"), ("spec", "containers"), {}), "Pod default/p: spec.containers is {}; wanted a list"),
+         "Pod default/p: spec.containers[0].resources is a string; expected an object"),
+        (changed(pod("p", "a"), ("spec", "containers"), {}), "Pod default/p: spec.containers is {}; expected a list"),
         (changed(pod("p", "a"), ("spec", "containers", 0), 3),
-         "Pod default/p: spec.containers[0] is 3; wanted an object"),
+         "Pod default/p: spec.containers[0] is 3; expected an object"),
         (changed(pod("p", "a"), ("spec", "priority"), "high"),
-         "Pod default/p: spec.priority is 'high'; wanted a whole number of 32 bits"),
-        (changed(pod("p", "a"), ("spec",), "x"), "Pod default/p: spec is a string; wanted an object"),
-        (changed(pod("p", "a"), ("metadata",), "x"), "Pod number 1 of the dump: metadata is a string; wanted an"),
-        (changed(node("b"), ("spec", "unschedulable"), "no"), "Node b: spec.unschedulable is 'no'; wanted true or"),
+         "Pod default/p: spec.priority is 'high'; expected a 32-bit integer"),
+        (changed(pod("p", "a"), ("spec",), "x"), "Pod default/p: spec is a string; expected an object"),
+        (changed(pod("p", "a"), ("metadata",), "x"), "Pod number 1 of the dump: metadata is a string; expected an"),
+        (changed(node("b"), ("spec", "unschedulable"), "no"), "Node b: spec.unschedulable is 'no'; expected true or"),
         (changed(pod("p", "a"), ("spec", "tolerations"), [{"operator": "Is"}]),
-         "Pod default/p: spec.tolerations[0].operator is 'Is'; wanted one of Equal, Exists"),
+         "Pod default/p: spec.tolerations[0].operator is 'Is'; expected one of Equal, Exists"),
         (changed(pod("p", "a"), ("metadata", "name"), 5),
-         "Pod number 1 of the dump: metadata.name is 5; wanted a name"),
+         "Pod number 1 of the dump: metadata.name is 5; expected a name"),
         (changed(node("b"), ("status", "allocatable", "memory"), "8Gb"),
-         "Node b: status.allocatable.memory: '8Gb' is no quantity"),
+         "Node b: status.allocatable.memory: '8Gb' is not a quantity"),
         (changed(node("b"), ("spec", "taints"), [{"key": "k", "effect": "Never"}]),
-         "Node b: spec.taints[0].effect is 'Never'; wanted one of NoSchedule"),
-        (changed(node("b"), ("metadata", "labels"), "x"), "Node b: metadata.labels is a string; wanted an object"),
-        (node("a"), "Node a stands twice"),
-        (3, "List.items[1] is int; wanted an object"),
+         "Node b: spec.taints[0].effect is 'Never'; expected one of NoSchedule"),
+        (changed(node("b"), ("metadata", "labels"), "x"), "Node b: metadata.labels is a string; expected an object"),
+        (node("a"), "Node a appears twice"),
+        (3, "List.items[1] is int; expected an object"),
     ],
 )  # fmt: skip
 def test_a_bad_object_is_named_with_its_field(made, message):
@@ -395,11 +395,11 @@ def test_a_bad_object_is_named_with_its_field(made, message):
         (io.StringIO("{]"), "not JSON"),
         (io.StringIO("[1]"), "no Kubernetes object with a kind"),
         (io.BytesIO(b"\x1f\x8bnonsense"), "the gzip data is corrupt"),
-        ({"kind": "List", "items": {}}, "List.items is dict; wanted a list"),
+        ({"kind": "List", "items": {}}, "List.items is dict; expected a list"),
         ({"kind": "List", "items": []}, "no nodes in it (it is empty)"),
         (dump(pod("p")), "no nodes in it (1 Pod)"),
         ({"kind": "NodeList", "items": [], "metadata": {"continue": "x", "remainingItemCount": 7}},
-         "NodeList is one page, 7 objects are on the next; wanted the whole list"),
+         "NodeList is one page, 7 objects are on the next; expected the whole list"),
     ],
 )  # fmt: skip
 def test_what_is_no_dump_says_so(source, message):
@@ -419,7 +419,7 @@ def test_the_collector_runs_on_after_a_dump_good_or_bad():
 def test_a_dump_without_such_pods_says_so():
     with pytest.raises(InputError, match=r"no pending pods in it \(1 Node, 1 Pod\)"):
         Workload.from_kubernetes(dump(node("a"), pod("p", "a")))
-    with pytest.raises(InputError, match='wanted "pending", "all" or "given"'):
+    with pytest.raises(InputError, match='expected "pending", "all" or "given"'):
         Workload.from_kubernetes(dump(node("a")), which="some")  # type: ignore[arg-type]
 
 

@@ -316,7 +316,7 @@ def test_template_error_names_file_controller_path_and_type(tmp_path):
     with pytest.raises(InputError) as caught:
         read_inputs(NODES, tmp_path / "app.json")
     assert str(caught.value) == (
-        "app.json: Deployment default/web: spec.template.spec.containers is a string; wanted a list"
+        "app.json: Deployment default/web: spec.template.spec.containers is a string; expected a list"
     )
 
 

@@ -336,7 +336,7 @@ def test_nominated_pods_wait_for_their_node():
     assert cluster.nominated.priority.tolist() == [9]
     assert cluster.nominated.schema == cluster.schema
     assert cluster.nominated_node.tolist() == [1]
-    assert cluster.source.startswith("a dump: 2 nodes, 1 bound pod, 1 nominated pod; passed over 1 pod without a node")
+    assert cluster.source.startswith("a dump: 2 nodes, 1 bound pod, 1 nominated pod; skipped 1 pod without a node")
     assert list(Workload.from_kubernetes(dump(*objects)).names) == ["default/wants", "default/lost"]
 
 
@@ -388,7 +388,7 @@ def test_what_a_budget_asks_is_read_kept_and_checked(tmp_path):
     assert [budget.spec for budget in made.objects.budgets] == [BudgetSpec(2), BudgetSpec("50%")]
     made.save(tmp_path / "nodes.csv")
     assert Cluster.load(tmp_path / "nodes.csv").objects == made.objects
-    with pytest.raises(InputError, match=r"PodDisruptionBudget shop/b: 'half' is neither a whole number nor"):
+    with pytest.raises(InputError, match=r"PodDisruptionBudget shop/b: 'half' is neither an integer nor"):
         Cluster.from_kubernetes(dump(node("a"), api("PodDisruptionBudget", "b", {"maxUnavailable": "half"})))
 
 
@@ -431,54 +431,55 @@ TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecutio
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        (selecting(operator="Near"), f"{RULE}.operator is 'Near'; wanted one of In, NotIn, Exists, DoesNotExist"),
-        (selecting(operator=None), f"{RULE}.operator is None; wanted"),
-        (selecting(key=5), f"{RULE}.key is 5; wanted a text"),
-        (selecting(values="v"), f"{RULE}.values is a string; wanted a list"),
-        (selecting(values=[True]), f"{RULE}.values[0] is True; wanted a text"),
-        (selecting(values=[]), f"{RULE}.values is []; wanted one value or more for In"),
-        (selecting(operator="Exists"), f"{RULE}.values is a list; wanted no values for Exists"),
-        (near(labelSelector=[]), f"{NEAR}.labelSelector is []; wanted an object"),
-        (near(labelSelector={"matchLabels": {"k": 1}}), f"{NEAR}.labelSelector.matchLabels.k is 1; wanted a text"),
-        (near(namespaceSelector="x"), f"{NEAR}.namespaceSelector is a string; wanted an object"),
-        (near(namespaces="x"), f"{NEAR}.namespaces is a string; wanted a list"),
-        (near(namespaces=[1]), f"{NEAR}.namespaces[0] is 1; wanted a text"),
-        (near(topologyKey=None), f"{NEAR}.topologyKey is None; wanted a text"),
-        (near(topologyKey=""), f"{NEAR}.topologyKey is ''; wanted a text"),
-        ({"affinity": {"nodeAffinity": {REQUIRED: TERMS}}}, f"{TERM}.matchExpressions[0].values[0] is 1; wanted a"),
-        (preferring(-1), f"{WISH}.weight is -1; wanted a whole number from 0 to 100"),
-        (preferring(101), f"{WISH}.weight is 101; wanted"),
-        (preferring(1.5), f"{WISH}.weight is 1.5; wanted"),
-        (preferring(True), f"{WISH}.weight is True; wanted"),
-        (preferring(1, preference=[]), f"{WISH}.preference is []; wanted an object"),
+        (selecting(operator="Near"), f"{RULE}.operator is 'Near'; expected one of In, NotIn, Exists, DoesNotExist"),
+        (selecting(operator=None), f"{RULE}.operator is None; expected"),
+        (selecting(key=5), f"{RULE}.key is 5; expected a string"),
+        (selecting(values="v"), f"{RULE}.values is a string; expected a list"),
+        (selecting(values=[True]), f"{RULE}.values[0] is True; expected a string"),
+        (selecting(values=[]), f"{RULE}.values is []; expected at least one value for In"),
+        (selecting(operator="Exists"), f"{RULE}.values is a list; expected no values for Exists"),
+        (near(labelSelector=[]), f"{NEAR}.labelSelector is []; expected an object"),
+        (near(labelSelector={"matchLabels": {"k": 1}}), f"{NEAR}.labelSelector.matchLabels.k is 1; expected a string"),
+        (near(namespaceSelector="x"), f"{NEAR}.namespaceSelector is a string; expected an object"),
+        (near(namespaces="x"), f"{NEAR}.namespaces is a string; expected a list"),
+        (near(namespaces=[1]), f"{NEAR}.namespaces[0] is 1; expected a string"),
+        (near(topologyKey=None), f"{NEAR}.topologyKey is None; expected a string"),
+        (near(topologyKey=""), f"{NEAR}.topologyKey is ''; expected a string"),
+        ({"affinity": {"nodeAffinity": {REQUIRED: TERMS}}}, f"{TERM}.matchExpressions[0].values[0] is 1; expected a"),
+        (preferring(-1), f"{WISH}.weight is -1; expected an integer from 0 to 100"),
+        (preferring(101), f"{WISH}.weight is 101; expected"),
+        (preferring(1.5), f"{WISH}.weight is 1.5; expected"),
+        (preferring(True), f"{WISH}.weight is True; expected"),
+        (preferring(1, preference=[]), f"{WISH}.preference is []; expected an object"),
         (affinity("podAntiAffinity", PREFERRED, {"weight": -5, "podAffinityTerm": {"topologyKey": "z"}}),
-         "spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight is -5; wanted"),
+         "spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight is -5; expected"),
         (affinity("podAffinity", PREFERRED, {"weight": 5}),
-         "preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey is None; wanted a text"),
-        (spreading(whenUnsatisfiable=None), f"{EVEN}.whenUnsatisfiable is None; wanted one of DoNotSchedule, Sched"),
-        (spreading(whenUnsatisfiable="Never"), f"{EVEN}.whenUnsatisfiable is 'Never'; wanted one of"),
-        (spreading(maxSkew=0), f"{EVEN}.maxSkew is 0; wanted a whole number from 1"),
-        (spreading(maxSkew=None), f"{EVEN}.maxSkew is None; wanted"),
-        (spreading(minDomains=0), f"{EVEN}.minDomains is 0; wanted a whole number from 1"),
-        (spreading(topologyKey=None), f"{EVEN}.topologyKey is None; wanted a text"),
-        (spreading(topologyKey=""), f"{EVEN}.topologyKey is ''; wanted a text"),
-        (spreading(nodeTaintsPolicy="Maybe"), f"{EVEN}.nodeTaintsPolicy is 'Maybe'; wanted one of Honor, Ignore"),
-        (spreading(matchLabelKeys="v"), f"{EVEN}.matchLabelKeys is a string; wanted a list"),
-        ({"topologySpreadConstraints": {}}, "spec.topologySpreadConstraints is {}; wanted a list"),
-        (on_port(hostPort="80"), f"{PORT}.hostPort is '80'; wanted a whole number from 0 to 65,535"),
-        (on_port(hostPort=65536), f"{PORT}.hostPort is 65536; wanted"),
-        (on_port(hostPort=-1), f"{PORT}.hostPort is -1; wanted"),
-        (on_port(hostPort=True), f"{PORT}.hostPort is True; wanted"),
-        (on_port(hostPort=80, protocol="tcp"), f"{PORT}.protocol is 'tcp'; wanted one of TCP, UDP, SCTP"),
-        (on_port(hostPort=80, protocol=6), f"{PORT}.protocol is 6; wanted a text"),
-        (on_port(hostPort=80, hostIP=1), f"{PORT}.hostIP is 1; wanted a text"),
-        ({"containers": [container(image=5)]}, "spec.containers[0].image is 5; wanted a text"),
-        ({"nodeSelector": {"disk": 1}}, "spec.nodeSelector.disk is 1; wanted a text"),
-        ({"nodeSelector": "disk"}, "spec.nodeSelector is a string; wanted an object"),
-        ({"affinity": []}, "spec.affinity is []; wanted an object"),
-        ({"schedulingGates": [{}]}, "spec.schedulingGates[0].name is None; wanted a text"),
-        ({"preemptionPolicy": "Maybe"}, "spec.preemptionPolicy is 'Maybe'; wanted one of PreemptLowerPriority, Never"),
-        ({"nodeName": 5}, "spec.nodeName is 5; wanted a text"),
+         "preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey is None; expected a string"),
+        (spreading(whenUnsatisfiable=None), f"{EVEN}.whenUnsatisfiable is None; expected one of DoNotSchedule, Sched"),
+        (spreading(whenUnsatisfiable="Never"), f"{EVEN}.whenUnsatisfiable is 'Never'; expected one of"),
+        (spreading(maxSkew=0), f"{EVEN}.maxSkew is 0; expected an integer from 1"),
+        (spreading(maxSkew=None), f"{EVEN}.maxSkew is None; expected"),
+        (spreading(minDomains=0), f"{EVEN}.minDomains is 0; expected an integer from 1"),
+        (spreading(topologyKey=None), f"{EVEN}.topologyKey is None; expected a string"),
+        (spreading(topologyKey=""), f"{EVEN}.topologyKey is ''; expected a string"),
+        (spreading(nodeTaintsPolicy="Maybe"), f"{EVEN}.nodeTaintsPolicy is 'Maybe'; expected one of Honor, Ignore"),
+        (spreading(matchLabelKeys="v"), f"{EVEN}.matchLabelKeys is a string; expected a list"),
+        ({"topologySpreadConstraints": {}}, "spec.topologySpreadConstraints is {}; expected a list"),
+        (on_port(hostPort="80"), f"{PORT}.hostPort is '80'; expected an integer from 0 to 65,535"),
+        (on_port(hostPort=65536), f"{PORT}.hostPort is 65536; expected"),
+        (on_port(hostPort=-1), f"{PORT}.hostPort is -1; expected"),
+        (on_port(hostPort=True), f"{PORT}.hostPort is True; expected"),
+        (on_port(hostPort=80, protocol="tcp"), f"{PORT}.protocol is 'tcp'; expected one of TCP, UDP, SCTP"),
+        (on_port(hostPort=80, protocol=6), f"{PORT}.protocol is 6; expected a string"),
+        (on_port(hostPort=80, hostIP=1), f"{PORT}.hostIP is 1; expected a string"),
+        ({"containers": [container(image=5)]}, "spec.containers[0].image is 5; expected a string"),
+        ({"nodeSelector": {"disk": 1}}, "spec.nodeSelector.disk is 1; expected a string"),
+        ({"nodeSelector": "disk"}, "spec.nodeSelector is a string; expected an object"),
+        ({"affinity": []}, "spec.affinity is []; expected an object"),
+        ({"schedulingGates": [{}]}, "spec.schedulingGates[0].name is None; expected a string"),
+        ({"preemptionPolicy": "Maybe"},
+         "spec.preemptionPolicy is 'Maybe'; expected one of PreemptLowerPriority, Never"),
+        ({"nodeName": 5}, "spec.nodeName is 5; expected a string"),
     ],
 )  # fmt: skip
 def test_a_bad_field_of_a_pod_is_named(spec, message):
@@ -490,21 +491,21 @@ def test_a_bad_field_of_a_pod_is_named(spec, message):
 
 OWNED = ("metadata", "ownerReferences")
 STARTED = ("status", "startTime")
-TIME = "wanted a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
+TIME = "expected a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
 
 
 @pytest.mark.parametrize(
     ("made", "message"),
     [
         (changed(pod("p"), STARTED, "yesterday"), f"Pod default/p: status.startTime is 'yesterday'; {TIME}"),
-        (changed(pod("p"), STARTED, "2026-13-01T00:00:00Z"), "status.startTime is '2026-13-01T00:00:00Z'; wanted"),
-        (changed(pod("p"), STARTED, "2026-01-01T00:00:00"), "status.startTime is '2026-01-01T00:00:00'; wanted"),
-        (changed(pod("p"), STARTED, "0001-01-01T00:00:00Z"), "status.startTime is '0001-01-01T00:00:00Z'; wanted"),
-        (changed(pod("p"), STARTED, 5), "status.startTime is 5; wanted"),
+        (changed(pod("p"), STARTED, "2026-13-01T00:00:00Z"), "status.startTime is '2026-13-01T00:00:00Z'; expected"),
+        (changed(pod("p"), STARTED, "2026-01-01T00:00:00"), "status.startTime is '2026-01-01T00:00:00'; expected"),
+        (changed(pod("p"), STARTED, "0001-01-01T00:00:00Z"), "status.startTime is '0001-01-01T00:00:00Z'; expected"),
+        (changed(pod("p"), STARTED, 5), "status.startTime is 5; expected"),
         (changed(pod("p"), ("status", "conditions"), "x"), "Pod default/p: status.conditions is a string"),
-        (changed(pod("p"), OWNED, [{"controller": "yes"}]), "ownerReferences[0].controller is 'yes'; wanted true or"),
+        (changed(pod("p"), OWNED, [{"controller": "yes"}]), "ownerReferences[0].controller is 'yes'; expected true or"),
         (changed(pod("p"), OWNED, [{"controller": True, "kind": "Job", "name": "j"}]),
-         "Pod default/p: metadata.ownerReferences[0].apiVersion is None; wanted a text"),
+         "Pod default/p: metadata.ownerReferences[0].apiVersion is None; expected a string"),
     ],
 )  # fmt: skip
 def test_a_bad_field_around_a_pods_spec_is_named(made, message):
@@ -517,24 +518,24 @@ def test_a_bad_field_around_a_pods_spec_is_named(made, message):
     ("made", "message"),
     [
         (changed(node("b"), ("status", "images"), [{"names": ["a"], "sizeBytes": -1}]),
-         "Node b: status.images[0].sizeBytes is -1; wanted a whole number from 0"),
+         "Node b: status.images[0].sizeBytes is -1; expected an integer from 0"),
         (changed(node("b"), ("status", "images"), [{"names": "a"}]), "Node b: status.images[0].names is a string"),
-        (api("Service", "s", {"selector": ["app"]}), "Service shop/s: spec.selector is a list; wanted an object"),
-        (api("Service", "s", {"selector": {"app": 1}}), "Service shop/s: spec.selector.app is 1; wanted a text"),
+        (api("Service", "s", {"selector": ["app"]}), "Service shop/s: spec.selector is a list; expected an object"),
+        (api("Service", "s", {"selector": {"app": 1}}), "Service shop/s: spec.selector.app is 1; expected a string"),
         (api("ReplicationController", "r", {"selector": {"app": None}}),
-         "ReplicationController shop/r: spec.selector.app is None; wanted a text"),
+         "ReplicationController shop/r: spec.selector.app is None; expected a string"),
         (api("ReplicaSet", "r", {"selector": {"matchLabels": 1}}),
-         "ReplicaSet shop/r: spec.selector.matchLabels is 1; wanted an object"),
+         "ReplicaSet shop/r: spec.selector.matchLabels is 1; expected an object"),
         (api("StatefulSet", "s", {"selector": {"matchExpressions": [{"key": "k", "operator": "Gt"}]}}),
-         "StatefulSet shop/s: spec.selector.matchExpressions[0].operator is 'Gt'; wanted one of In"),
+         "StatefulSet shop/s: spec.selector.matchExpressions[0].operator is 'Gt'; expected one of In"),
         (api("PodDisruptionBudget", "b", status={"disruptionsAllowed": "1"}),
-         "PodDisruptionBudget shop/b: status.disruptionsAllowed is '1'; wanted a whole number"),
+         "PodDisruptionBudget shop/b: status.disruptionsAllowed is '1'; expected an integer"),
         (api("PodDisruptionBudget", "b", status={"disruptedPods": []}),
-         "PodDisruptionBudget shop/b: status.disruptedPods is []; wanted an object"),
+         "PodDisruptionBudget shop/b: status.disruptedPods is []; expected an object"),
         (api("PodDisruptionBudget", "b", {"selector": "x"}),
-         "PodDisruptionBudget shop/b: spec.selector is a string; wanted an object"),
-        (changed(OBJECTS[0], ("metadata", "labels"), []), "Namespace shop: metadata.labels is []; wanted an object"),
-        (api("Service", None), "Service number 1 of the dump: metadata.name is None; wanted a name"),
+         "PodDisruptionBudget shop/b: spec.selector is a string; expected an object"),
+        (changed(OBJECTS[0], ("metadata", "labels"), []), "Namespace shop: metadata.labels is []; expected an object"),
+        (api("Service", None), "Service number 1 of the dump: metadata.name is None; expected a name"),
     ],
 )  # fmt: skip
 def test_a_bad_field_of_another_object_is_named(made, message):
@@ -677,11 +678,11 @@ def test_objects_that_can_not_be_written_say_so(tmp_path):
 @pytest.mark.parametrize(
     ("column", "cell", "message"),
     [
-        ("spec", '{"ports":[{"port":"80"}]}', """spec is '{"ports":[{"port":"80"}]}'; wanted a pod's spec as"""),
-        ("spec", "nonsense", "row 1 (pod 'b'): spec is 'nonsense'; wanted a pod's spec as"),
-        ("leaving", "maybe", "row 1 (pod 'b'): leaving is 'maybe'; wanted one of no, deleted, preempted"),
-        ("started_ns", "noon", "row 1 (pod 'b'): started_ns is 'noon'; wanted whole nanoseconds since 1970"),
-        ("started_ns", str(2**63), "started_ns is '9223372036854775808'; wanted whole"),
+        ("spec", '{"ports":[{"port":"80"}]}', """spec is '{"ports":[{"port":"80"}]}'; expected a pod's spec as"""),
+        ("spec", "nonsense", "row 1 (pod 'b'): spec is 'nonsense'; expected a pod's spec as"),
+        ("leaving", "maybe", "row 1 (pod 'b'): leaving is 'maybe'; expected one of no, deleted, preempted"),
+        ("started_ns", "noon", "row 1 (pod 'b'): started_ns is 'noon'; expected whole nanoseconds since 1970"),
+        ("started_ns", str(2**63), "started_ns is '9223372036854775808'; expected whole"),
     ],
 )  # fmt: skip
 def test_a_bad_cell_says_where(column, cell, message):
@@ -693,7 +694,7 @@ def test_a_bad_cell_says_where(column, cell, message):
 
 def test_a_bad_cell_of_images_says_where():
     frame = {"node": ["a"], "cpu_milli": [1], "memory_bytes": [1], "images": ['[{"names":[1],"size_bytes":1}]']}
-    with pytest.raises(InputError, match=r"row 0 \(node 'a'\): images is .*; wanted a node's images as"):
+    with pytest.raises(InputError, match=r"row 0 \(node 'a'\): images is .*; expected a node's images as"):
         Cluster.from_frame(frame)
 
 

@@ -86,10 +86,10 @@ def test_rows_that_only_resemble_totals_are_kept(file):
     ("rows", "message"),
     [
         ("a,4,16Gi,110\nb,8,8Gi,110", "line 2: the row has 4 cells, but the header has 3 columns"),
-        ('"a\nb",1,1Gi\n\nc,2-4,1Gi', "line 5, column cpu: '2-4' is no quantity"),
+        ('"a\nb",1,1Gi\n\nc,2-4,1Gi', "line 5, column cpu: '2-4' is not a quantity"),
         ('a,"1,500",1Gi', "line 2, column cpu: '1,500' is ambiguous"),
-        ("a,4 GB,1Gi", "line 2, column cpu: '4 GB' is no quantity"),
-        ("a,2 4,1Gi", "line 2, column cpu: '2 4' is no quantity"),
+        ("a,4 GB,1Gi", "line 2, column cpu: '4 GB' is not a quantity"),
+        ("a,2 4,1Gi", "line 2, column cpu: '2 4' is not a quantity"),
         ("a,1,", "line 2 .*memory is missing"),
         ('a,1,1Gi\n"b,1,1Gi\nc,1,1Gi', "line 3: a quoted cell is not closed"),
     ],

@@ -53,7 +53,7 @@ def test_what_is_not_built_or_raises_or_is_not_computed_fails(tmp_path):
     found = conform("controllers", [path], progress=False)
     assert found.lines() == ["few_cases: 0/3", "0 passed, 3 failed"]
     told = [difference.got for _, difference in found.differences()]
-    assert told[0].startswith("UnknownName: unknown kind of case 'weather'")
+    assert told[0].startswith("UnknownName: unknown case kind 'weather'")
     assert told[1].startswith("UnknownName: unknown restart policy 'Often'")
     assert told[2] == "nothing"
 
@@ -258,7 +258,7 @@ def test_cases_are_read_with_their_files_stem(tmp_path):
     ("line", "message"),
     [
         ("{", r"bad\.jsonl, line 2: not JSON"),
-        ("{}", r'bad\.jsonl, line 2: wanted an object with an "id"'),
+        ("{}", r'bad\.jsonl, line 2: expected an object with an "id"'),
         ('{"id": "x", "input": {}, "expect": {}}', r"bad\.jsonl, line 2: case 'x' has no"),
         ('{"id": "x", "input": {"kind": "restart"}}', r"bad\.jsonl, line 2: case 'x' has no"),
     ],

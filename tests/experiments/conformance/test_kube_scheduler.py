@@ -177,13 +177,14 @@ def test_files_in_all_their_spellings(tmp_path: Path) -> None:
     ("name", "content", "message"),
     [
         ("a.jsonl", b'{"id": "1"\n', r"a\.jsonl, line 1: not JSON"),
-        ("a.jsonl", b'{"id": "1", "terms": [], "expect": 0}\n\n[]', r"a\.jsonl, line 3: found list; wanted an object"),
+        ("a.jsonl", b'{"id": "1", "terms": [], "expect": 0}\n\n[]',
+         r"a\.jsonl, line 3: found list; expected an object"),
         ("a.jsonl", b'{"id": "1"}\n', r"a\.jsonl, line 1: no 'expect' in it"),
         ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl: the content is binary or damaged"),
-        ("a.json", b"[1]", r"a\.json, item 0: found int; wanted an object"),
+        ("a.json", b"[1]", r"a\.json, item 0: found int; expected an object"),
         ("a.json", b"", r"a\.json: not JSON"),
         ("a.jsonl.gz", gzip.compress(b"\n" * 9999, mtime=0)[:-9], "cannot read cases from"),
-        ("a.txt", b"", "is no file of cases; wanted one that ends in"),
+        ("a.txt", b"", "is not a case file; expected a name ending in"),
     ],
 )
 def test_what_is_no_case_is_an_error_with_file_and_line(
@@ -210,7 +211,7 @@ def test_no_case_is_no_pass(tmp_path: Path) -> None:
     for result in (run_sums(), run_sums(tmp_path), run_sums(write(tmp_path / "a.jsonl"))):
         assert result.lines() == ["0 passed, 0 failed"]
         assert not result.ok
-        assert "No case was found" in render(result)
+        assert "No cases were found" in render(result)
 
 
 def test_ctrl_c_keeps_what_was_judged(tmp_path: Path) -> None:
@@ -331,7 +332,7 @@ def test_recorded_objects_that_an_api_server_would_refuse_are_taken_as_they_are(
         preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": weight, "preference": term}]}
         return {**BASE, "category": "mixed", "pod": pod("new", "1", affinity={"nodeAffinity": preferred})}
 
-    with pytest.raises(InputError, match="weight is 300; wanted a whole number from 0 to 100"):
+    with pytest.raises(InputError, match="weight is 300; expected an integer from 0 to 100"):
         run_scenario(preferring(300))
     affinity = run_scenario({**preferring(300), "tags": ["unvalidated"]})["scores"]["n4"]["plugins"]["NodeAffinity"]
     assert (affinity["raw"], affinity["normalized"]) == (300, 100)
@@ -350,7 +351,7 @@ def test_names_that_an_api_server_would_refuse_match_nothing() -> None:
         affinity={"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
     )
     scenario = {**BASE, "category": "mixed", "nodes": {"items": [tainted]}, "pod": odd}
-    with pytest.raises(InputError, match="wanted one of"):
+    with pytest.raises(InputError, match="expected one of"):
         run_scenario(scenario)
     verdicts = run_scenario({**scenario, "tags": ["unvalidated"]})["filter"]
     assert [verdict["reasons"] for verdict in verdicts.values()] == [["node(s) had untolerated taint {gpu: }"]]
@@ -462,7 +463,7 @@ def test_a_scenario_that_raises_fails_and_its_decisions_count_as_unequal() -> No
 def test_what_is_no_scenario(missing: str, tmp_path: Path) -> None:
     scenario = recorded("open")
     del scenario[missing]
-    with pytest.raises(InputError, match=rf"a\.jsonl, line 1: no '{missing}' in it"):
+    with pytest.raises(InputError, match=rf"a\.jsonl, line 1: missing or invalid '{missing}'"):
         conform("kube-scheduler", [write(tmp_path / "a.jsonl", scenario)], progress=False)
 
 
@@ -511,7 +512,7 @@ def test_no_case_found_is_exit_status_1(tmp_path: Path) -> None:
     result = run("kube-scheduler", tmp_path)
     assert result.exit_code == 1
     assert result.stdout == "0 passed, 0 failed\n"
-    assert "no case found" in result.stderr
+    assert "no cases were found" in result.stderr
 
 
 def test_actual_is_a_line_a_case_that_anyone_can_compare(altered: Path, tmp_path: Path) -> None:
@@ -532,8 +533,8 @@ def test_the_report_tells_what_was_compared(scenarios: Path, altered: Path, tmp_
     result = run("kube-scheduler", scenarios, "--report", tmp_path / "good.html")
     assert result.exit_code == 0, result.output
     good = text_of((tmp_path / "good.html").read_text(encoding="utf-8"))
-    assert "kube-scheduler: 3 of 3 scenarios come out the same" in good
-    assert "Everything that was recorded came out equal" in good
+    assert "kube-scheduler: 3 of 3 scenarios pass" in good
+    assert "All recorded values match" in good
     assert "small.jsonl.gz" in good
     run("kube-scheduler", altered, "--report", tmp_path / "bad.html")
     bad = text_of((tmp_path / "bad.html").read_text(encoding="utf-8"))
@@ -575,7 +576,7 @@ def test_the_report_is_the_same_each_time_and_takes_names_as_text(tmp_path: Path
         (["kube-schedular", "x.jsonl"], "did you mean 'kube-scheduler'?"),
         (["kube-scheduler"], "Missing argument 'FILES'"),
         (["kube-scheduler", "none.jsonl"], "none.jsonl': there is no such file"),
-        (["kube-scheduler", "README.md"], "is no file of cases"),
+        (["kube-scheduler", "README.md"], "is not a case file"),
         (["kube-scheduler", ".", "--show", "-1"], "Invalid value for '--show'"),
         (["kube-scheduler", ".", "--shwo", "1"], "No such option: --shwo"),
     ],
@@ -590,7 +591,7 @@ def test_bad_options_are_exit_status_2(arguments: list[str], message: str) -> No
 def test_a_broken_line_is_exit_status_2(scenarios: Path, tmp_path: Path) -> None:
     result = run("kube-scheduler", scenarios, write(tmp_path / "b.jsonl", "{}"))
     assert result.exit_code == 2
-    assert "b.jsonl, line 1: no 'id' in it" in " ".join(result.stderr.split())
+    assert "b.jsonl, line 1: missing or invalid 'id'" in " ".join(result.stderr.split())
 
 
 def test_outputs_never_overwrite_the_cases(scenarios: Path) -> None:

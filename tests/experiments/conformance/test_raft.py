@@ -203,7 +203,7 @@ def test_chance_of_every_kind_is_judged(case, passes):
 
 
 def test_chance_of_an_unknown_kind_is_an_error_that_says_which_there_are():
-    with pytest.raises(InputError, match="no judge for 'weather'; known: past_timeout, randomized"):
+    with pytest.raises(InputError, match="no check for 'weather'; known: past_timeout, randomized"):
         judge({"id": "statistical/weather/1", "expect": 1})
 
 
@@ -221,7 +221,9 @@ def test_cases_come_with_their_category(tmp_path):
 def test_a_case_of_no_known_category_is_an_error(tmp_path):
     file = tmp_path / "some.json"
     file.write_text(json.dumps([{"id": "poker/1"}]))
-    with pytest.raises(InputError, match=r"some\.json, item 0: id is 'poker/1'; wanted a slash after one of quorum"):
+    with pytest.raises(
+        InputError, match=r"some\.json, item 0: id is 'poker/1'; expected CATEGORY/NAME with one of quorum"
+    ):
         conform("raft", [file], progress=False)
 
 

@@ -54,5 +54,5 @@ def test_the_kernel_draws_the_same(seed, bounds):
 
 @pytest.mark.parametrize("seed", [-1, 2**63, 1.5, True, "42"])
 def test_a_seed_out_of_range_is_refused(seed):
-    with pytest.raises(InputError, match=r"seed .* is out of range; wanted a whole number from 0 to 2\^63 - 1"):
+    with pytest.raises(InputError, match=f"seed={seed!r}; expected an integer from 0 to {2**63 - 1}"):
         GoRandom(seed)

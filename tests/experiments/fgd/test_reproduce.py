@@ -119,9 +119,9 @@ def test_runs_of_other_inputs_are_not_taken_for_these(folder, tmp_path, made):
 def test_a_trace_too_small_for_the_comparison_says_so(folder, tmp_path):
     (folder / "openb_pod_list_default.csv").write_text("name,cpu_milli,memory_mib,num_gpu,gpu_milli\np,1,1,8,1000\n")
     (folder / "openb_node_list_gpu_node.csv").write_text("sn,cpu_milli,memory_mib,gpu,model\nn,64000,9,8,T4\n")
-    assert "no pod arrives near the load of 100 %" not in small(folder, tmp_path / "out", traces=["default"]).answer()
+    assert "no pod arrives near 100 % load" not in small(folder, tmp_path / "out", traces=["default"]).answer()
     (folder / "openb_node_list_gpu_node.csv").write_text("sn,cpu_milli,memory_mib,gpu,model\nn,64000,9,4,T4\n")
-    assert "no pod arrives near the load of 100 %" in small(folder, tmp_path / "out", traces=["default"]).answer()
+    assert "no pod arrives near 100 % load" in small(folder, tmp_path / "out", traces=["default"]).answer()
 
 
 def test_other_runs_of_the_folder_are_kept(folder, tmp_path, made):
@@ -139,7 +139,7 @@ def test_control_c_says_how_to_go_on(folder, tmp_path, monkeypatch):
 
     with monkeypatch.context() as patched:
         patched.setattr("k8slab.experiments.threads.wait", interrupted)
-        with pytest.raises(Interrupted, match=r"interrupted after \d+ of 12 runs; the same command goes on"):
+        with pytest.raises(Interrupted, match=r"interrupted after \d+ of 12 runs; run it again to resume"):
             small(folder, tmp_path / "out")
     assert len(small(folder, tmp_path / "out").results) == 12
 
@@ -173,15 +173,15 @@ def test_differences_from_published_values(folder, tmp_path):
     same = small(folder, tmp_path / "out", published=publish(result, tmp_path / "same"))
     assert (same.differences["equal"] == same.differences["compared"]).all()
     assert (same.differences["compared"] == 4 * 131).all()
-    assert "All 3,144 published values of the deterministic policies come out equal" in same.answer()
+    assert "All 3,144 published values of the deterministic policies match to the last digit" in same.answer()
     other = small(folder, tmp_path / "out", published=publish(result, tmp_path / "other", frag_amount=0.01))
     off = other.differences.set_index(["policy", "curve"]).loc[("06-FGD", "frag_amount")]
     assert (off["compared"] - off["equal"], off["largest"]) == (1, pytest.approx(0.01))
-    assert "Of 3,144 published values of the deterministic policies 3,143 come out equal" in other.answer()
+    assert "3,143 of 3,144 published values of the deterministic policies match" in other.answer()
 
 
 def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
-    with pytest.raises(InputError, match=r"no published values in .*: there is no file allocation\.csv\.gz"):
+    with pytest.raises(InputError, match=r"no published values in .*: allocation\.csv\.gz is missing"):
         small(folder, tmp_path / "out", published=tmp_path)
     for name in CURVES:
         pd.DataFrame({"trace": ["default"], "seed": [1]}).to_csv(tmp_path / f"{name}.csv.gz", index=False)
@@ -198,10 +198,10 @@ def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
 @pytest.mark.parametrize(
     ("changes", "error", "message"),
     [
-        ({"seeds": [-1]}, InputError, r"seed -1 is out of range; wanted a whole number from 0 to 2\^63 - 1"),
-        ({"policies": ["06-FDG"]}, UnknownName, r"unknown policy of the study '06-FDG'; did you mean '06-FGD'\?"),
+        ({"seeds": [-1]}, InputError, f"seed=-1; expected an integer from 0 to {2**63 - 1}"),
+        ({"policies": ["06-FDG"]}, UnknownName, r"unknown FGD study policy '06-FDG'; did you mean '06-FGD'\?"),
         ({"traces": ["gpushare"]}, UnknownName, r"unknown pod list 'gpushare'; did you mean 'gpushare40'\?"),
-        ({"workers": 0}, InputError, "workers=0: wanted 1 or more"),
+        ({"workers": 0}, InputError, "workers=0: expected at least 1"),
     ],
 )
 def test_what_cannot_be_run_is_said_before_anything_is_written(folder, tmp_path, changes, error, message):
@@ -211,7 +211,7 @@ def test_what_cannot_be_run_is_said_before_anything_is_written(folder, tmp_path,
 
 
 def test_the_embedded_shapes_are_of_one_trace(tmp_path):
-    with pytest.raises(InputError, match=r"trace 'cpu100': without the folder of the published CSVs"):
+    with pytest.raises(InputError, match=r"trace 'cpu100': only 'default' is embedded\. Pass the folder"):
         reproduce_fgd(None, tmp_path, traces=["default", "cpu100"])
 
 
@@ -257,8 +257,8 @@ def test_the_report_stands_alone_and_says_what_came_out(folder, tmp_path):
     text = small(folder, tmp_path / "out", published=publish(result, tmp_path / "same")).to_html(
         tmp_path / "report.html"
     ).read_text()
-    assert "Beware of Fragmentation, again" in text
-    assert "come out equal, to the last digit" in text
+    assert "Reproduction of “Beware of Fragmentation”" in text
+    assert "match to the last digit" in text
     assert text.count("<img") == 5
     assert "http" not in text.replace("http://www.w3.org", "")
 
@@ -278,8 +278,8 @@ def test_the_command_which_says_what_is_missing_without_pyarrow(folder, tmp_path
     assert ran.exit_code == 0, ran.output
     assert {path.name for path in out.iterdir()} >= {"report.html", "results.csv", "figures", JOURNAL, "manifest.json"}
     assert json.loads((out / "manifest.json").read_text())["result"]["runs"] == 2
-    assert "unallocated GPUs, %" in ran.output
-    assert "no results.parquet, only results.csv: it needs pyarrow" in ran.output
+    assert "unallocated GPUs (%)" in ran.output
+    assert "skipped results.parquet, which needs pyarrow" in ran.output
 
 
 def test_published_values_beside_the_traces_are_found(folder, tmp_path):
@@ -292,7 +292,7 @@ def test_published_values_beside_the_traces_are_found(folder, tmp_path):
 KILLED = """
 import sys
 from pathlib import Path
-from k8slab.experiments import reproduce
+from k8slab.experiments.fgd import reproduce
 real = reproduce.run_fgd
 def run_fgd(*arguments):
     if len(list(open(Path(sys.argv[2]) / reproduce.JOURNAL))) >= 5:
@@ -321,8 +321,8 @@ def test_the_command_without_data_says_that_it_is_not_the_trace(tmp_path, monkey
     monkeypatch.setattr("k8slab.analysis.fgd.reproduction.embed_plot", lambda *_: {"alt": "", "src": ""})
     ran = invoke("-p", "fgd", "--seed", "42", "--out", tmp_path / "fgd")
     assert ran.exit_code == 0, ran.output
-    assert "no --data: the embedded shapes" in ran.output
-    assert "not equal to them" in (tmp_path / "fgd" / "report.html").read_text()
+    assert "no --data: using the embedded workload" in ran.output
+    assert "only approximate the published values" in (tmp_path / "fgd" / "report.html").read_text()
 
 
 def test_the_command_says_what_is_wrong_in_one_line(tmp_path):

@@ -206,13 +206,14 @@ def folder(tmp_path):
         ("pod_list_default", "V100M16|T4", "V100M16|T5",
          r"default\.csv, line 3 \(pod 'p-1'\): gpu_spec is 'V100M16\|T5', but no node has the model 'T5'"),
         ("pod_list_default", "2,1000", "2,500",
-         r"3 \(pod 'p-1'\): gpu_milli is 500; wanted 1000: a pod with several GPUs takes them whole"),
-        ("pod_list_default", "1,460", "1,1460", r"2 \(pod 'p-0'\): gpu_milli is 1460; wanted milli of each GPU, 1000"),
-        ("pod_list_default", "1,460", "1,0", r"2 \(pod 'p-0'\): num_gpu is 1; wanted 0, or milli of each GPU"),
+         r"3 \(pod 'p-1'\): gpu_milli is 500; expected 1000: a pod with several GPUs takes them whole"),
+        ("pod_list_default", "1,460", "1,1460",
+         r"2 \(pod 'p-0'\): gpu_milli is 1460; expected milli-GPU per device, 1000"),
+        ("pod_list_default", "1,460", "1,0", r"2 \(pod 'p-0'\): num_gpu is 1; expected 0, or milli-GPU per device"),
         ("pod_list_default", "num_gpu", "gpus", r"default\.csv: no column 'num_gpu'; the nearest is"),
-        ("node_list_gpu_node", "1,V100M16", "0,", r"node\.csv, line 2 \(node 'n-0'\): gpu is 0; wanted 1 or more"),
-        ("node_list_gpu_node", "2,T4", "2,", r"node\.csv, line 3 \(node 'n-1'\): model is missing; wanted the model"),
-        ("node_list_gpu_node", "2,T4", "64,T4", r"node\.csv, line 3 \(node 'n-1'\): gpu is 64; wanted 63 or less"),
+        ("node_list_gpu_node", "1,V100M16", "0,", r"node\.csv, line 2 \(node 'n-0'\): gpu is 0; expected 1 or more"),
+        ("node_list_gpu_node", "2,T4", "2,", r"node\.csv, line 3 \(node 'n-1'\): model is missing; expected the model"),
+        ("node_list_gpu_node", "2,T4", "64,T4", r"node\.csv, line 3 \(node 'n-1'\): gpu is 64; expected 63 or less"),
         ("node_list_gpu_node", "model", "kind", r"gpu_node\.csv: no column 'model'"),
     ],
 )  # fmt: skip
@@ -233,7 +234,7 @@ def test_a_wrong_folder_and_a_wrong_trace_are_said(folder):
 def test_pods_that_never_fill_the_gpus_are_refused(folder):
     pods = PODS.replace("1,460", "0,0").replace("2,1000,V100M16|T4", "0,0,")
     (folder / "openb_pod_list_default.csv").write_text(pods)
-    with pytest.raises(InputError, match=r"openb_pod_list_default\.csv: no pod asks a GPU"):
+    with pytest.raises(InputError, match=r"openb_pod_list_default\.csv: no pod requests a GPU"):
         read_trace(folder, "default")
 
 

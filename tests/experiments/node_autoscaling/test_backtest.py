@@ -43,24 +43,26 @@ def test_an_interrupted_backtest_compares_what_all_have_seen():
         return {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 1.0), "cost": cost}
 
     begun = Backtest.of([row("a", 0, 10.0), row("a", 1, 2.0), row("b", 0, 9.0)], ("a", "b"), 60 * S, 3600 * S)
-    assert "b costs least, 9.00" in begun.answer()
+    assert "b has the lowest cost, 9.00" in begun.answer()
     alone = Backtest.of([row("a", 0, 10.0)], ("a", "b"), 60 * S, 3600 * S)
     assert alone.differences().empty
-    assert "a costs least, 10.00" in alone._repr_html_()
+    assert "a has the lowest cost, 10.00" in alone._repr_html_()
 
 
 @pytest.mark.parametrize(
     ("costs", "waits", "told"),
     [
-        ((2, 3), (60, 60), "a costs least, 2.00; no other has a shorter 95th percentile of waiting."),
-        ((2, 3), (60, 5), "a costs least, 2.00; one pod in twenty waits 60 s or longer with it, and 5 s with b, which "
-                          "costs 3.00."),
-        ((2, 2, 2), (5, 5, 5), "a, b and c cost least, 2.00; no other has a shorter 95th percentile of waiting."),
-        ((2, 2, 3), (60, 5, 5), "a and b cost least, 2.00; the 95th percentile of waiting is shortest with b."),
-        ((2, 2, 3, 3), (60, 9, 5, 5), "a and b cost least, 2.00; one pod in twenty waits 9 s or longer with b, and 5 s "
-                                      "with c and d, which cost 3.00."),
-        ((2, 3), (np.nan, np.nan), "a costs least, 2.00."),
-        ((2, 2), (np.nan, np.nan), "a and b cost least, 2.00."),
+        ((2, 3), (60, 60), "a has the lowest cost, 2.00; no other has a shorter 95th percentile pending time."),
+        ((2, 3), (60, 5), "a has the lowest cost, 2.00; the 95th percentile pending time is 60 s with it, and 5 s "
+                          "with b, which costs 3.00."),
+        ((2, 2, 2), (5, 5, 5), "a, b and c have the lowest cost, 2.00; no other has a shorter 95th percentile "
+                               "pending time."),
+        ((2, 2, 3), (60, 5, 5), "a and b have the lowest cost, 2.00; the 95th percentile pending time is shortest "
+                                "with b."),
+        ((2, 2, 3, 3), (60, 9, 5, 5), "a and b have the lowest cost, 2.00; the 95th percentile pending time is 9 s "
+                                      "with b, and 5 s with c and d, which cost 3.00."),
+        ((2, 3), (np.nan, np.nan), "a has the lowest cost, 2.00."),
+        ((2, 2), (np.nan, np.nan), "a and b have the lowest cost, 2.00."),
     ],
 )  # fmt: skip
 def test_an_answer_calls_ties_ties_and_needs_no_pods(costs, waits, told):
@@ -69,7 +71,7 @@ def test_an_answer_calls_ties_ties_and_needs_no_pods(costs, waits, told):
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
     ]
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
-    assert found.answer().startswith(f"Over 1h and 1 seed {told} Too few seeds")
+    assert found.answer().startswith(f"Over 1h and 1 seed, {told} Too few seeds")
     assert told in found._repr_html_()
     found.plot.pareto()
 
@@ -94,7 +96,7 @@ def test_a_backtest_pairs_seeds_and_finds_who_is_beaten(workers):
     ax = found.plot.pareto()
     assert "cost" in ax.get_title(loc="left").lower() + ax.get_title().lower()
     assert "10 minutes" in found._repr_html_()
-    assert "costs least" in found.answer()
+    assert "has the lowest cost" in found.answer()
     # The same as by hand.
     alone = simulation().replaced(seed=2, autoscalers=(HorizontalAutoscaler("web"), waits)).run("90m")
     mine = found.frame.query("autoscaler == '10 minutes' and seed == 2").iloc[0]
@@ -120,13 +122,13 @@ def test_who_works_on_pods_works_beside_the_runs_own_autoscaler_of_nodes():
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"autoscalers": {"none": []}}, "none: no autoscaler of nodes, found none at all, so nothing tells"),
+        ({"autoscalers": {"none": []}}, r"none: no node autoscaler \(found none\), so node prices are unknown"),
         ({"autoscalers": []}, "no autoscalers to compare"),
         ({"autoscalers": [ClusterAutoscaler(groups=SMALL)] * 2}, "two autoscalers are named 'cluster-autoscaler'"),
-        ({"autoscalers": ClusterAutoscaler(groups=SMALL)}, "autoscalers: a single ClusterAutoscaler; wanted a list"),
-        ({"autoscalers": ["karpenter"]}, "'karpenter': no autoscaler of nodes, found str"),
+        ({"autoscalers": ClusterAutoscaler(groups=SMALL)}, "autoscalers: a single ClusterAutoscaler; expected a list"),
+        ({"autoscalers": ["karpenter"]}, r"'karpenter': no node autoscaler \(found str\)"),
         ({"seeds": []}, "no seeds"),
-        ({"until": None}, "a backtest of a Simulation needs until"),
+        ({"until": None}, "a backtest of a Simulation needs a duration; pass until"),
         ({"slo": "soon"}, "slo"),
     ],
 )  # fmt: skip

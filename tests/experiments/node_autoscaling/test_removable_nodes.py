@@ -126,12 +126,12 @@ def test_everything_that_holds_a_node():
     ]
     assert [row[2] for row in told[:6]] == ["p0", "p1", "p2", "p3", "p4", "p5"]
     assert found.frame["pods"].tolist() == [1, 1, 1, 1, 1, 1, 0, 0]
-    assert "2 of 8 nodes could go now" in found._repr_html_()
-    assert "1 node held by pods of no workload, which bare_pods_move=True lets move" in repr(found)
+    assert "2 of 8 nodes are removable" in found._repr_html_()
+    assert "1 node blocked by pods without a controller (pass bare_pods_move=True to move them)" in repr(found)
     assert found.summary["nodes"].sum() == 8
     moving = k8slab.removable_nodes(state, bare_pods_move=True, progress=False)
     assert moving.frame["removable"].tolist() == [True, *[False] * 5, True, True]
-    assert "no workload" not in repr(moving)
+    assert "without a controller" not in repr(moving)
     assert moving.moves.to_numpy(dtype=object).tolist() == [["n0", "p0", "n1"]]
 
 
@@ -203,7 +203,7 @@ def test_scoring_sends_pods_where_the_policy_would():
 def test_what_cannot_be_asked():
     with pytest.raises(InputError, match="has no bound pods"):
         k8slab.removable_nodes(k8slab.Cluster.synthetic(2))
-    with pytest.raises(InputError, match="a str; wanted a Cluster, a Placement or a ClusterState"):
+    with pytest.raises(InputError, match="a str; expected a Cluster, a Placement or a ClusterState"):
         k8slab.removable_nodes("cluster")
 
 

@@ -140,10 +140,10 @@ def test_bad_input_is_told():
         ablate_elections("clock drifts", progress=False)
     with pytest.raises(InputError, match="from 0 to 1"):
         ablate_elections("loss", [1.5], progress=False)
-    with pytest.raises(InputError, match="two trials or more"):
+    with pytest.raises(InputError, match="at least two trials"):
         ablate_elections("loss", trials=1, progress=False)
     ablation = ablate_elections("loss", [0.1], trials=2, minutes=0.01, progress=False)
-    with pytest.raises(InputError, match=r"level=0\.2 was not played; known: 0\.1"):
+    with pytest.raises(InputError, match=r"level=0\.2 was not simulated; known: 0\.1"):
         ablation.value("unserved_percent", "both", 0.2)
     with pytest.raises(UnknownName, match="switches"):
         ablation.value("unserved_percent", "all", 0.1)

@@ -57,7 +57,7 @@ def test_the_command_says_what_came_and_leaves_with_it(monkeypatch):
     assert run.output.splitlines() == [
         "seed 17: log matching: n1 has another entry",
         "  Crash(at_ns=5, member='n1')",
-        "20 schedules, 1 violations: 9 events, 7 elections, 8 entries applied, 6 requests judged",
+        "20 schedules, 1 violations: 9 events, 7 elections, 8 entries applied, 6 requests checked",
     ]
 
 
@@ -82,7 +82,7 @@ def test_an_interrupted_soak_hands_over_what_it_played(monkeypatch):
 
 @pytest.mark.parametrize("wrong", [{"schedules": 0}, {"seed": -1}, {"workers": 0}])
 def test_a_soak_of_nothing_is_refused(wrong):
-    with pytest.raises(InputError, match="wanted"):
+    with pytest.raises(InputError, match="expected"):
         soak_raft(**{"schedules": 1, **wrong})
 
 

@@ -90,7 +90,7 @@ def test_one_pair_alone_has_no_interval(run):
     assert set(same.frame["verdict"]) <= {"equal", ""}
     other = run.counterfactual(policy="most-allocated").frame
     assert other.query("verdict == 'too few seeds'")["low"].isna().all()
-    with pytest.raises(InputError, match="seeds=0; wanted a whole number, 1 or more"):
+    with pytest.raises(InputError, match="seeds=0; expected an integer, 1 or more"):
         run.counterfactual(seeds=0)
 
 
@@ -102,7 +102,7 @@ def test_progress_counts_the_time_of_all_runs(run, monkeypatch):
         class Bar:
             reached = 0
 
-            def reach(self, done):
+            def set_completed(self, done):
                 assert done >= self.reached, "it goes back"
                 self.reached = done
 
@@ -116,7 +116,7 @@ def test_progress_counts_the_time_of_all_runs(run, monkeypatch):
     monkeypatch.setattr(module, "progress_bar", recorded)
     run.counterfactual(policy="most-allocated", seeds=2, progress=True)
     ((label, total, show, bar),) = bars
-    assert (label, total, show) == ("3 runs of 1h", 3 * run.until_ns, True)
+    assert (label, total, show) == ("simulating 3 runs of 1h", 3 * run.until_ns, True)
     # The last instant at which anything happened.
     assert 0.9 * total < bar.reached <= total
 
@@ -126,7 +126,7 @@ def test_ctrl_c_keeps_the_pairs_that_are_whole(run, monkeypatch):
         def tick(self):
             pass
 
-        def reach(self, done):
+        def set_completed(self, done):
             if done > 1.5 * 3600 * SECOND_NS:
                 raise KeyboardInterrupt
 

@@ -103,34 +103,36 @@ def test_files_are_found_beside_the_scenario(tmp_path):
         ('every = "1m"', 'evry = "1m"', "[[stream]] 'batch', arrivals: unknown key 'evry'; did you mean 'every'?"),
         ('every = "1m", ', "", "[[stream]] 'batch', arrivals: every is missing"),
         ('"diurnal"', '"diurnl"', "arrivals, kind: unknown kind 'diurnl'; did you mean 'diurnal'?"),
-        ('kind = "diurnal", ', "", "arrivals: no kind; wanted one of poisson, diurnal, bursts, replay"),
-        ("swing = 0.8", "swing = 8", "Diurnal: swing=8; wanted a number from 0 to 1"),
+        ('kind = "diurnal", ', "", "arrivals: kind is missing; expected one of poisson, diurnal, bursts, replay"),
+        ("swing = 0.8", "swing = 8", "Diurnal: swing=8; expected a number from 0 to 1"),
         ("cpu = 0.5, spread", "cpu = -0.5, spread", "[[stream]] 'batch', usage: usage: cpu=-0.5"),
         ('"lognormal"', '"lognormal2"', "lifetimes, kind: unknown kind 'lognormal2'; did you mean 'lognormal'?"),
-        ("count = 2", "count = 0", "[[deployment]] 'web': count is 0; wanted a whole number, 1 or more"),
+        ("count = 2", "count = 0", "[[deployment]] 'web': count=0; expected an integer, 1 or more"),
         ("replicas = 2", "replicas = -2", "[[deployment]] 'web': Deployment 'web': replicas=-2"),
         ("count = 2\n", "", "cpu=..."),
-        ('cpu = "500m"', 'cpu = "500x"', "'500x' is no quantity"),
+        ('cpu = "500m"', 'cpu = "500x"', "'500x' is not a quantity"),
         ("most-allocated", "most-alocated", "policy: unknown policy 'most-alocated'; did you mean 'most-allocated'?"),
-        ("seed = 4", "seed = -4", "seed=-4: wanted a whole number, 0 or more"),
-        ("nodes = 4\n", "", "[cluster]: neither nodes nor file; wanted nodes = 100"),
-        ("nodes = 4\n", "nodes = 0\n", "[cluster]: nodes=0: wanted a whole number, 1 or more"),
-        ("[cluster]\nnodes = 4\nzones = 2\n", "", "no [cluster]; wanted one with nodes = 100"),
-        ("[[job]]", "[job]", "job is no list of tables; wanted [[job]]"),
+        ("seed = 4", "seed = -4", "seed=-4; expected an integer, 0 or more"),
+        ("nodes = 4\n", "", "[cluster]: no nodes are specified; expected nodes = 100"),
+        ("nodes = 4\n", "nodes = 0\n", "[cluster]: nodes=0; expected an integer, 1 or more"),
+        ("[cluster]\nnodes = 4\nzones = 2\n", "", "[cluster] is missing. Add it with nodes = 100"),
+        ("[[job]]", "[job]", "job is not a list of tables; expected [[job]]"),
         ('durations = "2m"', 'durations = "-2m"', "[[job]] 'train': Fixed, value: '-2m' is negative"),
         ("[cluster]", "[cluster", "scenario.toml: not TOML: "),
         ('requests = { cpu = 1, memory = "1Gi" }', "", "[[job]] 'train': requests is missing"),
         ("requests = { cpu = 1,", "requests = { cpu = -1,", "Job 'train': requests, cpu=-1 is negative"),
         ("requests = { cpu = 1,", "requests = { cpus = 1,", "unknown resource 'cpus'; did you mean 'cpu'?"),
         ('["dedicated=web:NoSchedule"]', '["dedicated=web:NoShedule"]', "tolerations, 'dedicated=web:NoShedule'; "),
-        ('["dedicated=web:NoSchedule"]', "[{ key = 1 }]", "Deployment 'web': tolerations, {'key': 1}; wanted texts"),
-        ("replicas = 2", 'replicas = 2\npriority = "high"', "Deployment 'web': priority='high'; wanted a whole number"),
-        ("replicas = 2", 'replicas = 2\nlabels = "app"', "Deployment 'web': labels is a string; wanted keys"),
-        ("replicas = 2", "replicas = 2\nlabels = { app = 1 }", "Deployment 'web': label app=1; wanted a text"),
-        ("replicas = 2", "replicas = 2\nnamespace = 3", "Deployment 'web': namespace=3; wanted a text"),
+        ('["dedicated=web:NoSchedule"]', "[{ key = 1 }]",
+         "Deployment 'web': tolerations, {'key': 1}; expected strings"),
+        ("replicas = 2", 'replicas = 2\npriority = "high"', "Deployment 'web': priority='high'; expected an integer"),
+        ("replicas = 2", 'replicas = 2\nlabels = "app"', "Deployment 'web': labels is a string; expected a mapping"),
+        ("replicas = 2", "replicas = 2\nlabels = { app = 1 }", "Deployment 'web': label app=1; expected a string"),
+        ("replicas = 2", "replicas = 2\nnamespace = 3", "Deployment 'web': namespace=3; expected a string"),
         ('load = { cpu = "2"', 'load = { cpu = "-2"', "load: cpu='-2' is negative"),
         ('name = "train"', 'name = "agent"', "scenario.toml: two workloads are named 'agent'"),
-        ('kind = "diurnal", every = "1m", swing = 0.8', 'kind = "replay"', "arrivals: wanted one of file and swf"),
+        ('kind = "diurnal", every = "1m", swing = 0.8', 'kind = "replay"',
+         "arrivals: expected exactly one of the keys file and swf"),
     ],
 )
 def test_an_error_names_the_file_the_key_and_the_value(tmp_path, before, after, message):
@@ -221,7 +223,7 @@ def test_faults_and_health_of_a_scenario(tmp_path):
         ('grace = "40s" }', 'grace = "-4s" }', "[health.detector]: grace: '-4s' is negative"),
         ("[health.probes.web-0]", "[health.probes.web-9]", "[health.probes.web-9]: unknown workload 'web-9'; did"),
         ("period_seconds = 5", "period = 5", "[health.probes.web-0], liveness: unknown key 'period'; did you mean"),
-        ("period_seconds = 5", "period_seconds = 0", "wanted a period of 1 s or more"),
+        ("period_seconds = 5", "period_seconds = 0", "expected a period of 1 s or more"),
     ],
 )  # fmt: skip
 def test_an_error_of_faults_and_health_names_the_file_the_key_and_the_value(tmp_path, before, after, message):
@@ -247,9 +249,10 @@ metrics = [{ utilization = 60 }]
     ("before", "after", "message"),
     [
         ("max_replicas = 4", "max_replicas = 1", "autoscaler 'web-0': min_replicas=2 is above max_replicas=1"),
-        ("min_replicas = 2", "min_replicas = -2", "autoscaler 'web-0': min_replicas=-2; wanted a whole number"),
+        ("min_replicas = 2", "min_replicas = -2", "autoscaler 'web-0': min_replicas=-2; expected an integer"),
         ("utilization = 60", "utilisation = 60", "unknown key 'utilisation'; did you mean 'utilization'?"),
-        ("utilization = 60", 'average = "-5"', "autoscaler 'web-0': a Resource metric with target -5,000; wanted more"),
+        ("utilization = 60", 'average = "-5"',
+         "autoscaler 'web-0': Resource metric: target is -5,000; expected a value above 0"),
         ('"web-0"', '"web-8"', "unknown deployment 'web-8'; did you mean 'web-"),
     ],
 )
@@ -267,9 +270,10 @@ def test_an_error_of_an_autoscaler_names_it(tmp_path, before, after, message):
     [
         ('instance_type = "general-4"', 'instance_typ = "general-4"', "unknown key 'instance_typ'; did you mean"),
         ('instance_type = "general-4", ', "", "group 'web': instance_type is missing"),
-        ("taints = []", "taints = [{ key = 1 }]", "node group 'web': taint {'key': 1}; wanted key=value:Effect"),
-        ("groups = [{", "groups = {", "wanted a list of NodeGroups, or of their keys and values"),
-        ('catalogue = "types.csv"', "catalogue = 3", "catalogue=3; wanted an InstanceCatalogue, or a file's name"),
+        ("taints = []", "taints = [{ key = 1 }]",
+         "node group 'web': invalid taint {'key': 1}; expected key=value:Effect"),
+        ("groups = [{", "groups = {", "expected a list of NodeGroups or mappings of their arguments"),
+        ('catalogue = "types.csv"', "catalogue = 3", "catalogue=3; expected an InstanceCatalogue or a file path"),
         ('"price, least-nodes"', '"price, least-node"', "unknown expander 'least-node'; did you mean 'least-nodes'?"),
     ],
 )
@@ -297,7 +301,7 @@ def test_the_pods_of_a_stream_are_asked_as_those_of_a_workload(tmp_path):
     text = SCENARIO.replace("pods = { classes = 3, pods = 20 }", shape)
     pods = load_scenario(written(tmp_path, text)).simulation.parts[0].pods
     assert (pods.namespaces[0], pods.priority[0], pods.tolerations[0][0].key) == ("ml", 3, "gpu")
-    with pytest.raises(InputError, match=r"\[\[stream\]\] 'batch', pods: .*tolerations, 'gpu:NoShedule'; wanted"):
+    with pytest.raises(InputError, match=r"\[\[stream\]\] 'batch', pods: .*tolerations, 'gpu:NoShedule'; expected"):
         load_scenario(written(tmp_path, text.replace("NoSchedule", "NoShedule", 1)))
 
 
@@ -320,7 +324,7 @@ def test_a_stream_may_come_at_a_traces_times(tmp_path):
     stream = load_scenario(written(tmp_path, replayed)).simulation.parts[0]
     assert stream.arrivals.times(50, None).tolist() == [5, 7, 9]
     pods.save(tmp_path / "pods.csv")
-    with pytest.raises(InputError, match=r"'pods.csv' has no times; wanted a column arrival_ns"):
+    with pytest.raises(InputError, match=r"'pods.csv' has no arrival_ns column"):
         load_scenario(written(tmp_path, replayed))
 
 
@@ -387,12 +391,13 @@ def test_a_scenario_may_have_namespaces(tmp_path):
         ("quotas =", "qoutas =", "[[namespace]] 'team': unknown key 'qoutas'; did you mean 'quotas'?"),
         ("pods = 1 }", "pods = 1 }, scope = []", "quotas 1: unknown key 'scope'; did you mean 'scopes'?"),
         ("max =", "maxx =", "[[namespace]] 'team', limits 1: unknown key 'maxx'; did you mean 'max'?"),
-        ('"requests.cpu"', '"request.cpu"', "unknown resource of a quota 'request.cpu'; did you mean 'requests.cpu'?"),
+        ('"requests.cpu"', '"request.cpu"', "unknown quota resource 'request.cpu'; did you mean 'requests.cpu'?"),
         ('["urgent"]', '["urgnt"]', "unknown priority class 'urgnt'; did you mean 'urgent'?"),
-        ("urgent = 1000", "urgent = 1.5", "[priority_classes]: priority class 'urgent': 1.5; wanted a whole number"),
+        ("urgent = 1000", "urgent = 1.5",
+         "[priority_classes]: priority class 'urgent': value=1.5; expected an integer"),
         ('cpu" = "2.2"', 'cpu" = "-2"', "namespace 'team': quota 'all', requests.cpu: '-2' is negative"),
-        ("[[namespace]]", "[namespace]", "namespace is no list of tables; wanted [[namespace]]"),
-        (LIMITS, 'limits = { cpu = "250m" }', "[[namespace]] 'team', limits: an object is no list of tables"),
+        ("[[namespace]]", "[namespace]", "namespace is not a list of tables; expected [[namespace]]"),
+        (LIMITS, 'limits = { cpu = "250m" }', "[[namespace]] 'team', limits: an object is not a list of tables"),
         ("[{ default_request", '[{ type = "Contaner", default_request', "'Contaner'; did you mean 'Container'?"),
         ('"few"', '"all"', "two quotas are named 'all'"),
     ],
@@ -421,7 +426,7 @@ def test_the_command_writes_frames_and_a_report(tmp_path):
         assert (out / f"{name}.csv").is_file()
     check_frame("counterfactual", pd.read_csv(out / "differences.csv"))
     page = (out / "report.html").read_text(encoding="utf-8")
-    assert "30m of 4 nodes under most-allocated" in page
+    assert "most-allocated on 4 nodes for 30m" in page
     assert "pairs of runs" not in page
     assert "<img" in page
     assert "http://" not in page.replace("http://www.w3.org", "")
@@ -442,16 +447,16 @@ def test_the_report_shows_what_there_is(tmp_path):
     result = simulate(written(tmp_path, faulty), "--out", out, "--against", "kube-default", "--seeds", 2)
     assert result.exit_code == 0, result.output
     page = (out / "report.html").read_text(encoding="utf-8")
-    for told in ("<h2>Autoscalers", "<h2>Failures", "outages found, by delay", "2 pairs of runs, of the seeds 4 to 5"):
+    for told in ("<h2>Pod autoscaling", "<h2>Failures", "Failure detection delay", "2 pairs of runs (seeds 4 to 5)"):
         assert told in page, told
-    assert "Nodes that come and go" not in page
+    assert "Node autoscaling" not in page
     assert "-0.0" not in page
     differences = pd.read_csv(out / "differences.csv")
     # The screen tells the means of all pairs too.
-    assert "Means of 2 seeds" in result.output
+    assert "Values are means over 2 seeds" in result.output
     waiting = differences.set_index("metric").loc["running_mean"]
-    (line,) = [line for line in result.output.splitlines() if line.startswith("running mean")]
-    assert line.split()[2:] == [f"{waiting['base']:.1f}", f"{waiting['other']:.1f}"]
+    (line,) = [line for line in result.output.splitlines() if line.startswith("mean running pods")]
+    assert line.split()[3:] == [f"{waiting['base']:.1f}", f"{waiting['other']:.1f}"]
     assert (differences["pairs"] == 2).all()
     assert differences["low"].notna().any()
 
@@ -476,11 +481,28 @@ def test_a_stranger_is_told_how_to_begin(tmp_path):
     assert told_of >= {"cluster", "stream", "deployment", "daemonset", "autoscaler", "fault", "health", "namespace"}
 
 
+def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp_path):
+    """Check the claims in the example's opening comment."""
+    scenario = load_scenario(written(tmp_path, example_scenario()))
+    run = scenario.simulation.run(scenario.until)
+    pods = run.frames.pods
+    assert run.metrics["pending_p95"][0] > 0
+    assert pods["bound_s"].notna().mean() > 0.99, "the cluster is busy, not overloaded"
+    arrival_hour = pods.loc[pods["pending_s"] > 60, "arrived_s"] / 3600
+    assert arrival_hour.between(2, 4).sum() >= 10, "after the batch peak"
+    assert arrival_hour.between(14, 16).sum() >= 10, "during the zone outage"
+    packed = run.counterfactual(policy="most-allocated").other.frames.pods
+    spread_wait, packed_wait = (
+        frame.loc[frame["pod"].str.startswith("training-"), "pending_s"].mean() for frame in (pods, packed)
+    )
+    assert packed_wait < spread_wait / 2
+
+
 def test_the_command_prints_json_and_nothing_else(tmp_path):
     result = simulate(written(tmp_path), "--out", tmp_path / "out", "--json", "--until", "5m")
     told = json.loads(result.stdout)
     assert told["summary"]["pods_arrived"]["unit"] == "count"
-    assert told["answer"].startswith("In 5m ")
+    assert told["answer"].startswith(f"{told['summary']['pods_arrived']['value']:.0f} pods arrived in 5m; ")
 
 
 def test_the_command_says_what_is_wrong_in_one_line(tmp_path):
@@ -494,7 +516,7 @@ def test_the_command_says_what_is_wrong_in_one_line(tmp_path):
     ("more", "message"),
     [
         (["--against", "most-alocated"], "unknown policy 'most-alocated'; did you mean 'most-allocated'?"),
-        (["--seeds", 3], "--seeds 3 without --against"),
+        (["--seeds", 3], "--seeds 3 requires --against"),
     ],
 )
 def test_the_command_says_what_is_wrong_before_it_runs(tmp_path, more, message):
@@ -534,7 +556,7 @@ def test_ctrl_c_saves_the_frames_so_far(tmp_path, monkeypatch):
     out = tmp_path / "out"
     result = simulate(written(tmp_path, FAULTY), "--out", out)
     assert result.exit_code == 2
-    assert "the frames up to that instant are saved in" in result.output
+    assert "the tables up to the interruption are saved in" in result.output
     assert "interrupted at 5m" in result.output
     assert json.loads((out / "manifest.json").read_text(encoding="utf-8"))["interrupted"]
     assert len(pd.read_csv(out / "pods.csv")) > 3

@@ -115,8 +115,8 @@ def test_a_deployments_load_is_used_whatever_it_requests(run):
 
 def test_it_says_what_it_is_to_people(run):
     assert repr(run) == f"<Run kube-default: 2h of 2 nodes, {len(run.frames.pods):,} pods arrived>"
-    assert "waiting mean" in run._repr_html_()
-    assert run.answer().startswith("In 2h ")
+    assert "mean pending pods" in run._repr_html_()
+    assert run.answer().startswith(f"{len(run.frames.pods):,} pods arrived in 2h; ")
     for plot in (run.plot.timeline, run.plot.utilization, run.plot.pending):
         axes = plot()
         assert axes.get_title(loc="left")
@@ -157,11 +157,11 @@ def test_the_report_tells_who_watched_and_of_many_alike_the_first(tmp_path):
     web = [Deployment(f"web-{n}", {"cpu": "10m"}) for n in range(9)]
     health = Health(budgets=[DisruptionBudget(name="web", workload="web-1", min_available=1)])
     report = Simulation(NODES, web, health=health).run("1m").to_html(tmp_path / "report.html")
-    table = report.read_text(encoding="utf-8").split("What was run")[1].split("Manifest")[0]
+    table = report.read_text(encoding="utf-8").split("Inputs and settings")[1].split("Manifest")[0]
     assert "DisruptionBudget(name=" in table
     assert "web-4" in table
     assert "web-5" not in table
-    assert "... and 4 more, all in the manifest below" in table
+    assert "... and 4 more, listed in the manifest" in table
 
 
 def test_a_seed_gives_the_same_files_to_the_byte(tmp_path):
@@ -233,7 +233,7 @@ def test_ctrl_c_ends_between_two_instants_with_the_frames_so_far():
     assert 600 * SECOND_NS < partial.until_ns < 7200 * SECOND_NS
     assert len(partial.frames.pods) > 5
     assert partial.interrupted
-    assert "before it was interrupted" in partial.answer()
+    assert "before the run was interrupted" in partial.answer()
     assert signal.getsignal(signal.SIGINT) is before
 
 
@@ -252,31 +252,33 @@ def test_it_runs_in_any_thread():
     ("make", "message"),
     [
         (lambda: Simulation(NODES, parts()).run("-5m"), "until: '-5m' is negative"),
-        (lambda: Simulation(NODES, parts()).run("soon"), "until: 'soon' is no time span; wanted seconds"),
-        (lambda: Simulation("nodes.csv", parts()), "cluster is a str; wanted a k8slab.Cluster"),
-        (lambda: Simulation(NODES, [3]), "workload holds a int; wanted one of Workload, PodStream"),
+        (lambda: Simulation(NODES, parts()).run("soon"),
+         "until: 'soon' is not a duration; expected a number of seconds"),
+        (lambda: Simulation("nodes.csv", parts()), "cluster is a str; expected a k8slab.Cluster"),
+        (lambda: Simulation(NODES, [3]), "workload contains a int; expected one of Workload, PodStream"),
         (lambda: Simulation(NODES, parts(), policy="kube-defualt"), "did you mean 'kube-default'"),
-        (lambda: Simulation(NODES, parts(), seed=-1), "seed=-1: wanted a whole number"),
+        (lambda: Simulation(NODES, parts(), seed=-1), "seed=-1; expected an integer"),
         (lambda: Simulation(NODES, [parts()[0]] * 2).run(), "two streams are named 'batch'"),
         (lambda: Simulation(NODES, [parts()[1]] * 2).run(), "two workloads are named 'web'"),
         (lambda: Poisson("-1s"), "Poisson, every: '-1s' is negative"),
-        (lambda: Diurnal("1s", swing=1.5), "swing=1.5; wanted a number from 0 to 1"),
-        (lambda: Bursts("1s", 0), "Bursts, burst_every: 0 is too short; wanted 1ns or more"),
-        (lambda: Replay([-1]), "at_ns holds -1; wanted 0 or more"),
+        (lambda: Diurnal("1s", swing=1.5), "swing=1.5; expected a number from 0 to 1"),
+        (lambda: Bursts("1s", 0), "Bursts, burst_every: 0 is too short; expected 1ns or more"),
+        (lambda: Replay([-1]), "at_ns contains -1; expected 0 (the start of the run) or more"),
         (lambda: Uniform("2s", "1s"), "low '2s' is above high '1s'"),
-        (lambda: Weibull("1s", 0), "Weibull: shape=0; wanted a number above 0"),
-        (lambda: LogNormal("1s", float("nan")), "sigma=nan; wanted a number above 0"),
-        (lambda: Empirical(()), "Empirical: no values"),
-        (lambda: Fixed("x"), "Fixed, value: 'x' is no time span"),
-        (lambda: Usage(cpu=-1), "usage: cpu=-1; wanted a number, 0 or more"),
-        (lambda: Usage(cpu="a"), "usage: cpu='a'; wanted a number, 0 or more"),
-        (lambda: PodStream("s", SHAPE, "5s", "1m"), "stream 's': arrivals='5s'; wanted Poisson('5s'), Diurnal"),
-        (lambda: Load("1", swing=2), "load: swing=2; wanted a number from 0 to 1"),
-        (lambda: Deployment("web", {}, replicas=-1), "Deployment 'web': replicas=-1; wanted a whole number, 0 or more"),
-        (lambda: Job("j", {}, completions=0), "Job 'j': completions=0; wanted a whole number, 1 or more"),
+        (lambda: Weibull("1s", 0), "Weibull: shape=0; expected a number above 0"),
+        (lambda: LogNormal("1s", float("nan")), "sigma=nan; expected a number above 0"),
+        (lambda: Empirical(()), "Empirical: values is empty"),
+        (lambda: Fixed("x"), "Fixed, value: 'x' is not a duration"),
+        (lambda: Usage(cpu=-1), "usage: cpu=-1; expected a number of 0 or more"),
+        (lambda: Usage(cpu="a"), "usage: cpu='a'; expected a number of 0 or more"),
+        (lambda: PodStream("s", SHAPE, "5s", "1m"), "stream 's': arrivals='5s'; expected Poisson('5s'), Diurnal"),
+        (lambda: Load("1", swing=2), "load: swing=2; expected a number from 0 to 1"),
+        (lambda: Deployment("web", {}, replicas=-1), "Deployment 'web': replicas=-1; expected an integer, 0 or more"),
+        (lambda: Job("j", {}, completions=0), "Job 'j': completions=0; expected an integer, 1 or more"),
         (lambda: PodStream("s", SHAPE.take([]), Poisson("1s"), "1s"), "pods is an empty workload"),
-        (lambda: Simulation(NODES, parts()).run("1m").save("x", suffix=".xlsx"), "suffix='.xlsx'; wanted one of .csv"),
-        (lambda: Workload.of(["a"], [[1, 1, 1]], arrival_ns=[-5]), "pod 'a': arrival_ns is -5; wanted 0 or more"),
+        (lambda: Simulation(NODES, parts()).run("1m").save("x", suffix=".xlsx"),
+         "suffix='.xlsx'; expected one of .csv"),
+        (lambda: Workload.of(["a"], [[1, 1, 1]], arrival_ns=[-5]), "pod 'a': arrival_ns is -5; expected 0 or more"),
     ],
 )
 def test_what_cannot_be_simulated_is_said_in_one_line(make, message):
@@ -358,9 +360,9 @@ def test_swf_and_openb_are_readable_with_their_times(tmp_path):
     assert (jobs.arrival_ns // SECOND_NS).tolist() == [0, 0, 30]
     assert (jobs.duration_ns // SECOND_NS).tolist() == [60, 60, 9]
     for text, message in (
-        ("1 2 3", "log.swf, line 1: 3 fields; wanted 18"),
-        ("one two", "log.swf, line 1: 'one two' isn't all numbers"),
-        ("; nothing", "no job in it; wanted lines of 18 numbers"),
+        ("1 2 3", "log.swf, line 1: 3 fields; expected 18"),
+        ("one two", "log.swf, line 1: 'one two' has non-numeric fields"),
+        ("; nothing", "no jobs found; expected lines of 18 numbers"),
     ):
         log.write_text(text)
         with pytest.raises(InputError, match=message):

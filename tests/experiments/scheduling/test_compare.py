@@ -166,9 +166,9 @@ def test_pods_leave_when_as_many_more_have_come(
 
 
 def test_a_departure_before_the_arrival_is_told(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
-    with pytest.raises(InputError, match=r"departures\[0\] is 0; the pod arrives as number 0"):
+    with pytest.raises(InputError, match=r"departures\[0\] is 0, but the pod has arrival index 0"):
         compare(cluster, workload, "best-fit", [0], departures=np.zeros(len(workload), dtype=np.int64), progress=False)
-    with pytest.raises(InputError, match="departures must hold a whole number for each of the workload's 240 pods"):
+    with pytest.raises(InputError, match="departures must contain one integer for each of the workload's 240 pods"):
         compare(cluster, workload, "best-fit", [0], departures=[1], progress=False)
 
 
@@ -240,7 +240,7 @@ def test_a_manifest_keeps_arguments_and_order(cluster: k8slab.Cluster, workload:
 
 
 EVERY_PLUGIN = Policy(
-    "every plug-in",
+    "every plugin",
     "One of each, with arguments wherever it takes some.",
     (
         plugins.NodeUnschedulable(),
@@ -274,7 +274,7 @@ EVERY_PLUGIN = Policy(
 )
 
 
-@pytest.mark.parametrize("name", ["every plug-in", *k8slab.policy_names()])
+@pytest.mark.parametrize("name", ["every plugin", *k8slab.policy_names()])
 def test_a_manifest_holds_all_that_decides(name: str) -> None:
     policy = EVERY_PLUGIN if name == EVERY_PLUGIN.name else k8slab.policy(name)
     entry = json.loads(json.dumps(manifests.describe_policy(policy)))
@@ -291,14 +291,14 @@ def test_a_manifest_holds_all_that_decides(name: str) -> None:
     ("point", "plugin", "message"),
     [
         ("filters", {"name": "NodeResourcesFit", "strategy": "Best"}, "'Best'"),
-        ("filters", {"name": "NodePorts", "port": 80}, r"NodePorts with unknown \['port'\]"),
-        ("filters", {"name": "InterPodAffinity", "hard_weight": "1"}, "found a value of type str; wanted int"),
+        ("filters", {"name": "NodePorts", "port": 80}, r"NodePorts has unknown fields \['port'\]"),
+        ("filters", {"name": "InterPodAffinity", "hard_weight": "1"}, "found a value of type str; expected int"),
         ("scores", {"name": "BestFit", "weight": 1, "resources": {"cpu": -1}}, "BestFit: weight of 'cpu' is -1"),
     ],
 )
 def test_a_manifest_that_was_altered_is_refused(point: str, plugin: dict[str, Any], message: str) -> None:
     entry = {**manifests.describe_policy(k8slab.policy("first-fit")), point: [plugin]}
-    with pytest.raises(InputError, match=f"the manifest's plug-in {plugin['name']!r} can't be made: {message}"):
+    with pytest.raises(InputError, match=f"cannot build the plugin {plugin['name']!r} from the manifest: {message}"):
         manifests.policies({"policies": [entry]})
 
 
@@ -328,7 +328,7 @@ def test_numbers_of_numpys_own_are_plain_in_a_manifest(
     ],
 )
 def test_a_policy_that_differs_anywhere_is_not_the_manifests(other: Policy) -> None:
-    with pytest.raises(InputError, match="'every plug-in' is not the one of the manifest"):
+    with pytest.raises(InputError, match="'every plugin' does not match the manifest"):
         manifests.policies({"policies": [manifests.describe_policy(EVERY_PLUGIN)]}, [other.renamed(EVERY_PLUGIN.name)])
 
 
@@ -343,15 +343,15 @@ def test_a_manifest_tells_what_a_filter_of_ones_own_reads() -> None:
     told = manifests.describe_policy(filtered("rack"))
     assert told["filters"][-1].pop("code_sha256")
     assert told["filters"][-1] == {"name": "racked", "rack": "label('rack')"}
-    with pytest.raises(InputError, match="'racked' is not the one of the manifest"):
+    with pytest.raises(InputError, match="'racked' does not match the manifest"):
         manifests.policies({"policies": [told]}, [filtered("row")])
 
 
 def test_rerun_says_which_input_differs(comparison: Comparison, workload: k8slab.Workload) -> None:
     manifest = comparison.manifest()
-    with pytest.raises(InputError, match="the cluster is not the one of the manifest: it has 13 nodes"):
+    with pytest.raises(InputError, match="the cluster does not match the manifest: it has 13 nodes"):
         rerun(manifest, k8slab.Cluster.synthetic(13), workload)
-    with pytest.raises(InputError, match="the workload is not the one of the manifest: it has 239 pods"):
+    with pytest.raises(InputError, match="the workload does not match the manifest: it has 239 pods"):
         rerun(manifest, comparison.cluster, workload.take(np.arange(239)))
 
 
@@ -383,9 +383,9 @@ def own_policy(weight: float = 1) -> k8slab.Policy:
 
 def test_rerun_needs_a_policy_of_ones_own(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     first = compare(cluster, workload, ["best-fit", own_policy()], [0], progress=False)
-    with pytest.raises(InputError, match="'mine' of the manifest has the plug-in 'prefer_used'"):
+    with pytest.raises(InputError, match="'mine' in the manifest uses the custom plugin 'prefer_used'"):
         rerun(first.manifest(), cluster, workload)
-    with pytest.raises(InputError, match="'mine' is not the one of the manifest"):
+    with pytest.raises(InputError, match="'mine' does not match the manifest"):
         rerun(first.manifest(), cluster, workload, policies=[own_policy(weight=2)])
     again = rerun(first.manifest(), cluster, workload, policies=[own_policy()], progress=False)
     assert again.content_hash() == first.content_hash()
@@ -399,7 +399,7 @@ def test_rerun_knows_a_plugin_whose_code_has_changed(cluster: k8slab.Cluster, wo
         score[:] = np.where(requested_cpu_milli > 1, 100.0, 0.0)
 
     other = k8slab.policy("kube-default").with_score(prefer_used).renamed("mine")
-    message = "'mine' is not the one of the manifest: the code of its plug-in 'prefer_used' has changed"
+    message = "'mine' does not match the manifest: the code of its plugin 'prefer_used' has changed"
     with pytest.raises(InputError, match=message):
         rerun(first.manifest(), cluster, workload, policies=[other])
 
@@ -483,7 +483,7 @@ def test_the_answer_says_that_nothing_fits() -> None:
 
 def test_the_answer_admits_that_seeds_are_few(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     result = compare(cluster, workload, POLICIES, range(2), progress=False)
-    assert result.answer().endswith("2 seeds are too few to tell the policies apart: 3 policies need at least 7.")
+    assert result.answer().endswith("2 seeds are too few to distinguish the policies: 3 policies need at least 7.")
     assert set(result.differences()["verdict"]) <= {"too few seeds", "equal"}
 
 
@@ -526,7 +526,7 @@ def test_save_writes_all_and_says_where_it_cannot(comparison: Comparison, tmp_pa
         ({"policies": ["best-fti"]}, "unknown policy 'best-fti'; did you mean 'best-fit'"),
         ({"policies": []}, "no policies"),
         ({"policies": ["best-fit", "best-fit"]}, "policy 'best-fit' is listed twice"),
-        ({"policies": [7]}, "neither a name nor"),
+        ({"policies": [7]}, "policy=7 is invalid; expected a policy name"),
         ({"seeds": []}, "no seeds"),
         ({"seeds": 10}, r"such as range\(10\)"),
         ({"seeds": [1, 1]}, "seed 1 is listed twice"),
@@ -569,9 +569,10 @@ def test_metrics_of_ones_own(cluster: k8slab.Cluster, workload: k8slab.Workload)
 @pytest.mark.parametrize(
     ("metrics", "error", "message"),
     [
-        ({"placed": lambda placement: 1.0}, InputError, "metric 'placed' has the name of a column"),
-        ({"path": lambda placement: 1.0}, InputError, "metric 'path' has the name of a column"),
-        ({"mine": lambda placement: np.nan}, PluginError, "metric 'mine' of first-fit with seed 0 is nan; a "),
+        ({"placed": lambda placement: 1.0}, InputError, "metric 'placed' has the name of a built-in column"),
+        ({"path": lambda placement: 1.0}, InputError, "metric 'path' has the name of a built-in column"),
+        ({"mine": lambda placement: np.nan}, PluginError,
+         "metric 'mine' of first-fit with seed 0 is nan; expected a finite"),
         ({"mine": lambda placement: 1 / 0}, PluginError, "metric 'mine' of first-fit with seed 0 failed: ZeroDivision"),
     ],
 )
@@ -675,7 +676,7 @@ def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, caps
 
 
 @pytest.mark.parametrize(
-    ("options", "told"), [({}, True), ({"show": False}, False), ({"show": False, "told": True}, True)]
+    ("options", "told"), [({}, True), ({"show": False}, False), ({"show": False, "announce": True}, True)]
 )
 def test_where_no_bar_is_drawn_one_line_on_stderr_says_so(
     options: Any, told: bool, capfd: Any, monkeypatch: pytest.MonkeyPatch
@@ -692,7 +693,7 @@ class Spoken:
     def __init__(self, *_):
         pass
 
-    def say(self, message):
+    def print_message(self, message):
         print(message)
 
     def close(self):

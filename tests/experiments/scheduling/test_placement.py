@@ -151,7 +151,7 @@ def test_amounts_beyond_exact_floats_are_still_right(policy):
     placement = schedule(cluster, workload, policy)
     assert placement.path == "stepwise"
     assert placement.node_rows.tolist() == naive.place(policy, *build_columns(cluster, workload), 0)
-    with pytest.raises(InputError, match="can't run by path 'tree': its scores or amounts are beyond exact float64"):
+    with pytest.raises(InputError, match="cannot use path 'tree': its scores or amounts are not exact in float64"):
         schedule(cluster, workload, policy, path="tree")
 
 
@@ -194,17 +194,18 @@ def test_no_pods_at_all():
     ("options", "error", "message"),
     [
         ({"policy": "bestfit"}, UnknownName, r"unknown policy 'bestfit'; did you mean 'best-fit'\? Known: balanced, "),
-        ({"policy": 7}, InputError, r"policy=7 is neither a name nor a k8slab\.Policy"),
-        ({"seed": -1}, InputError, "seed=-1 is not a whole number from 0"),
-        ({"seed": 2**63}, InputError, "is not a whole number from 0"),
-        ({"seed": 1.0}, InputError, r"seed=1\.0 is not a whole"),
-        ({"seed": True}, InputError, "seed=True is not a whole"),
+        ({"policy": 7}, InputError, r"policy=7 is invalid; expected a policy name, a path or a k8slab\.Policy"),
+        ({"seed": -1}, InputError, "seed=-1; expected an integer from 0"),
+        ({"seed": 2**63}, InputError, f"seed={2**63}; expected an integer from 0"),
+        ({"seed": 1.0}, InputError, r"seed=1\.0; expected an integer"),
+        ({"seed": True}, InputError, "seed=True; expected an integer"),
         ({"ties": "lowst"}, UnknownName, "unknown tie rule 'lowst'; did you mean 'lowest'"),
-        ({"order": [0]}, InputError, r"order must hold each of the workload's 3 rows once; it is int64 of shape \(1"),
-        ({"order": [0, 0, 2]}, InputError, "it lacks 1 of them, first row 1"),
-        ({"order": [1, 2, 3]}, InputError, "it lacks 1 of them, first row 0"),
-        ({"order": [0.0, 1.0, 2.0]}, InputError, "it is float64 of shape"),
-        ({"path": "trie"}, InputError, "path='trie' is none of 'tree', 'groups', 'scan', 'stepwise'"),
+        ({"order": [0]}, InputError, r"order must contain each of the workload's 3 rows once; got int64 of shape \(1"),
+        ({"order": [0, 0, 2]}, InputError, "1 missing, starting with row 1"),
+        ({"order": [1, 2, 3]}, InputError, "1 missing, starting with row 0"),
+        ({"order": [0.0, 1.0, 2.0]}, InputError, "got float64 of shape"),
+        ({"path": "trie"}, InputError,
+         "path='trie' is not valid: expected one of 'tree', 'groups', 'scan', 'stepwise'"),
     ],
 )
 def test_what_can_not_be_run_is_told(options, error, message):
@@ -220,12 +221,12 @@ def test_an_empty_cluster_is_refused():
 @pytest.mark.parametrize("pod", [None, 1.0, True, ["p0"]])
 def test_only_names_and_rows_are_explained(pod):
     placement = schedule(cluster_of((10, 10, 1)), workload_of((1, 1)))
-    with pytest.raises(InputError, match=rf"pod is {re.escape(repr(pod))}; wanted its name, or its row"):
+    with pytest.raises(InputError, match=rf"pod is {re.escape(repr(pod))}; expected a pod name or a row"):
         placement.explain(pod)
 
 
 def test_requests_below_nothing_are_refused():
-    with pytest.raises(InputError, match="pod 'p1': memory_bytes is -5; wanted 0"):
+    with pytest.raises(InputError, match="pod 'p1': memory_bytes is -5; expected 0"):
         workload_of((1, 1), (1, -5))
 
 
@@ -363,9 +364,9 @@ def test_an_explanation_by_hand():
     assert frame["total"].isna().tolist() == [False, False, True, True]
     assert (told.chosen, told.runner_up, told.tied) == ("n1", "n0", 1)
     assert told.message == "2/4 nodes are available: 1 Insufficient cpu, 1 Insufficient memory."
-    assert told.text == f"p0 went to n1 under kube-default. {told.message} It led n0 by 26."
+    assert told.text == f"p0 was placed on n1 by kube-default. {told.message} It outscored n0 by 26."
     assert repr(told) == f"<Explanation {told.text}>"
-    assert told.plot().get_title(loc="left") == "Why p0 went to n1"
+    assert told.plot().get_title(loc="left") == "Node scores for p0"
 
 
 def test_totals_are_the_weighted_scores_of_every_node():
@@ -418,9 +419,9 @@ def test_refusals_name_their_first_filter_and_all_its_reasons():
         "2 Insufficient cpu, 2 Insufficient memory."
     )
     assert told.preemption == "preemption: 0/5 nodes are available: 5 Preemption is not helpful for scheduling."
-    assert told.text == f"p0 found no node under kube-default. {told.message} {told.preemption}"
+    assert told.text == f"p0 is unschedulable under kube-default. {told.message} {told.preemption}"
     assert schedule(cluster, workload_of((20, 20)), "best-fit").explain(0).text == (
-        f"p0 found no node under best-fit. {told.message}"
+        f"p0 is unschedulable under best-fit. {told.message}"
     )
     assert (told.chosen, told.runner_up, told.tied) == (None, None, 0)
 
@@ -429,12 +430,12 @@ def test_a_tie_is_told():
     placement = schedule(cluster_of(*[(10, 10, 9)] * 3), workload_of((1, 1)), "first-fit")
     told = placement.explain(0)
     assert told.text == (
-        "p0 went to n0 under first-fit. 3/3 nodes are available. "
-        "3 nodes had the same highest total; the tie rule chose."
+        "p0 was placed on n0 by first-fit. 3/3 nodes are available. "
+        "3 nodes tied for the highest score; the tie-breaking rule decided."
     )
     assert (told.runner_up, told.tied) == ("n1", 3)
     alone = schedule(cluster_of((10, 10, 9)), workload_of((1, 1)), "best-fit").explain(0)
-    assert alone.text == "p0 went to n0 under best-fit. 1/1 nodes are available."
+    assert alone.text == "p0 was placed on n0 by best-fit. 1/1 nodes are available."
     assert alone.runner_up is None
 
 
@@ -460,16 +461,17 @@ def test_preemption_is_told_of_all_that_had_a_part_in_it():
     full = "0/2 nodes are available: 2 Insufficient cpu."
     assert (meek.chosen, meek.gone_for, meek.victims, meek.preemption) == ("n1", "boss", (), "")
     assert meek.text == (
-        "meek went to n1 under kube-default. 1/2 nodes are available: 1 Insufficient cpu. Later it had to go for boss."
+        "meek was placed on n1 by kube-default. 1/2 nodes are available: 1 Insufficient cpu. "
+        "The pod was later preempted by boss."
     )
     assert (hog.chosen, hog.victims, hog.runner_up, hog.tied, hog.gone_for) == ("n0", ("p0",), None, 0, None)
-    assert hog.text == f"hog went to n0 under kube-default, where p0 had to go for it. {full}"
+    assert hog.text == f"hog was placed on n0 by kube-default, preempting p0. {full}"
     assert hog.frame["feasible"].tolist() == [False, False]
-    assert boss.text == f"boss went to n1 under kube-default, where meek had to go for it. {full}"
+    assert boss.text == f"boss was placed on n1 by kube-default, preempting meek. {full}"
     assert vast.preemption == "preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
-    assert vast.text == f"vast found no node under kube-default. {full} {vast.preemption}"
-    assert hog.plot().get_title(loc="left") == "Why hog found n0 only when others had to go"
-    assert vast.plot().get_title(loc="left") == "Why vast found no node"
+    assert vast.text == f"vast is unschedulable under kube-default. {full} {vast.preemption}"
+    assert hog.plot().get_title(loc="left") == "hog needs preemption on n0"
+    assert vast.plot().get_title(loc="left") == "vast is unschedulable"
 
 
 def test_who_had_to_go_frees_its_node_and_waits():
@@ -510,7 +512,7 @@ def test_diff_tells_preemption_from_scores():
     without = replace(placement.policy, name="polite", post_filter=None)
     difference = placement.diff(schedule(placement.cluster, placement.workload, without))
     assert (difference.first, difference.plugin) == ("meek", None)
-    assert difference.text.endswith("polite on n1; kube-default let it go for boss (arrival 2).")
+    assert difference.text.endswith("polite on n1; kube-default preempted it for boss (arrival 2).")
     # Where both place a pod, but one only by letting others go.
     low = Workload.of(["low"], [(900, 1, 1)], priority=[-2])
     cluster = cluster_of((1000, 9, 9), (1000, 9, 9), bound=low, bound_node=[1]).with_arrays(closed=[True, False])
@@ -518,7 +520,7 @@ def test_diff_tells_preemption_from_scores():
     closed = placement.policy.with_filter(k8slab.filter_plugin(closed=k8slab.array("closed"))(opens)).renamed("closed")
     told = schedule(cluster, work, closed).diff(schedule(cluster, work, placement.policy))
     assert told.plugin is None
-    assert told.text.endswith("closed put it on n1, kube-default on n0; closed let others go for it.")
+    assert told.text.endswith("closed put it on n1, kube-default on n0; closed preempted other pods for it.")
 
 
 def opens(closed, feasible):
@@ -530,7 +532,7 @@ def test_a_pod_that_is_not_there_can_not_be_explained():
     with pytest.raises(UnknownName, match="unknown pod 'p7'; did you mean 'p"):
         placement.explain("p7")
     for row in (2, -1):
-        with pytest.raises(InputError, match=rf"pod row {row} is not one of 0\.\.1"):
+        with pytest.raises(InputError, match=rf"pod row {row} is out of range; expected 0 to 1"):
             placement.explain(row)
 
 
@@ -549,8 +551,8 @@ def test_diff_names_the_plugin_that_flipped_the_first_decision():
     assert (one.node_rows[0], other.node_rows[0]) == (0, 1)
     assert (difference.first, difference.plugin) == ("p0", "NodeResourcesBalancedAllocation")
     assert difference.frame.loc[0].tolist() == ["p0", 0, "n0", "n1"]
-    assert "first p0 (arrival 0): kube-default put it on n0, balanced x 5 on n1" in difference.text
-    assert "its lead of the first node over the second is -7 in kube-default and -35 in balanced x 5" in difference.text
+    assert "starting with p0 (arrival 0): kube-default put it on n0, balanced x 5 on n1" in difference.text
+    assert "it favors the first node over the second by -7 in kube-default and -35 in balanced x 5" in difference.text
     assert repr(difference) == f"<Difference {difference.text}>"
     assert other.diff(one).plugin == "NodeResourcesBalancedAllocation"
 
@@ -572,14 +574,14 @@ def test_the_plugin_that_changed_most_but_the_other_way_did_not_flip_it():
     # Leads of n0: 60 + 50 - 90 and 10 + 10 - 30. c's own fell most, and a's rose most.
     difference = schedule(cluster, workload, one).diff(schedule(cluster, workload, other))
     assert difference.plugin == "a"
-    assert "its lead of the first node over the second is 60 in one and 10 in other" in difference.text
+    assert "it favors the first node over the second by 60 in one and 10 in other" in difference.text
 
 
 def test_diff_tells_ties_and_filters_from_scores():
     cluster, workload = cluster_of(*[(100, 100, 9)] * 5), workload_of(*[(1, 1)] * 10)
     one, other = (schedule(cluster, workload, "random", seed=seed) for seed in (1, 2))
     assert one.diff(other).plugin is None
-    assert "the tie rule or the seed decided" in one.diff(other).text
+    assert "the tie-breaking rule or the seed decided" in one.diff(other).text
 
     @k8slab.filter_plugin(first=k8slab.array("first"))
     def not_first(first, feasible):
@@ -591,7 +593,7 @@ def test_diff_tells_ties_and_filters_from_scores():
         for policy in (k8slab.policy("first-fit"), k8slab.policy("first-fit").with_filter(not_first))
     )
     assert one.diff(other).plugin is None
-    assert "a filter of one refused the other's node" in one.diff(other).text
+    assert "a filter of one policy rejected the node that the other chose" in one.diff(other).text
     closed = schedule(marked, workload, k8slab.policy("first-fit").with_filter(refuses_all))
     assert "first-fit+refuses_all on no node" in one.diff(closed).text
     assert one.diff(closed).frame["other_node"].isna().all()
@@ -607,13 +609,13 @@ def test_diff_tells_a_node_that_a_sampling_policy_never_came_to():
     one = schedule(cluster, workload, "best-fit")
     other = schedule(cluster, workload, k8slab.policy("best-fit").sampled(10).renamed("few"))
     for difference in (one.diff(other), other.diff(one)):
-        assert difference.text.endswith("; few had not looked at the other's node: enough nodes would do before.")
+        assert difference.text.endswith("; few found enough feasible nodes before it reached the other node.")
 
 
 def test_placements_whose_pods_left_at_other_times_do_not_compare():
     cluster, workload = cluster_of((2, 9, 9), (2, 9, 9)), workload_of((2, 1), (2, 1))
     one, other = schedule(cluster, workload), schedule(cluster, workload, departures=[1, -1])
-    with pytest.raises(InputError, match="whose pods left at the same arrivals"):
+    with pytest.raises(InputError, match="only placements with the same departures"):
         one.diff(other)
     assert one.diff(schedule(cluster, workload, departures=[-1, -1])).first is None
 
@@ -622,7 +624,7 @@ def test_equal_placements_have_no_difference():
     cluster, workload = lived_in()
     difference = schedule(cluster, workload, path="tree").diff(schedule(*lived_in(), path="scan"))
     assert (difference.first, difference.plugin, len(difference.frame)) == (None, None, 0)
-    assert difference.text == "kube-default and kube-default placed every pod alike."
+    assert difference.text == "kube-default and kube-default placed all pods identically."
     assert "<table" not in difference._repr_html_()
 
 
@@ -640,13 +642,13 @@ def test_only_placements_of_the_same_pods_in_the_same_order_compare():
 
 def test_what_is_no_cluster_or_workload_is_refused_by_name() -> None:
     cluster, workload = k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(3)
-    with pytest.raises(InputError, match=r"cluster is a DataFrame; wanted a k8slab\.Cluster, such as .*from_frame"):
+    with pytest.raises(InputError, match=r"cluster is a DataFrame; expected a k8slab\.Cluster\. Use .*from_frame"):
         k8slab.schedule(cluster.to_frame(), workload)  # type: ignore[arg-type]
     with pytest.raises(InputError, match=r"cluster is a Workload"):
         k8slab.compare(workload, cluster)  # type: ignore[arg-type]
     with pytest.raises(InputError, match=r"workload is a DataFrame"):
         k8slab.compare(cluster, workload.to_frame())  # type: ignore[arg-type]
-    with pytest.raises(InputError, match="other is a int; wanted a Placement"):
+    with pytest.raises(InputError, match="other is a int; expected a Placement"):
         k8slab.schedule(cluster, workload).diff(3)  # type: ignore[arg-type]
     with pytest.raises(InputError, match="workers=0: expected 1 or more"):
         k8slab.compare(cluster, workload, workers=0)
@@ -655,7 +657,7 @@ def test_what_is_no_cluster_or_workload_is_refused_by_name() -> None:
 def test_pods_that_run_already_are_not_placed_again() -> None:
     there = Workload.of(["p1", "b"], [(100, 1, 1)] * 2)
     cluster, workload = cluster_of((1000, 1000, 10), bound=there, bound_node=[0, 0]), workload_of((1, 1), (1, 1))
-    message = r"cannot place pod 'p1': running on the cluster already; use cluster.without_pods\(\)"
+    message = r"cannot place pod 'p1': already running on the cluster; use cluster.without_pods\(\)"
     for run in (schedule, k8slab.compare, lambda *inputs: k8slab.what_if(*inputs, {"as it is": {}})):
         with pytest.raises(InputError, match=message):
             run(cluster, workload)

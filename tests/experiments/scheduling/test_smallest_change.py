@@ -81,14 +81,14 @@ def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]
         (
             [node("a"), node("b")],
             pod("p", nodeSelector={"disk": "ssd"}),
-            "node selector", "disk=ssd", ["a", "b"], "its node selector didn't ask for disk=ssd",
+            "node selector", "disk=ssd", ["a", "b"], "its node selector did not require disk=ssd",
         ),
         (
             [node("a", "z1"), node("b")],
             pod("p", affinity=in_zone("z2")),
             "node affinity", "required", ["a", "b"], "it had no required node affinity",
         ),
-        ([node("a"), node("b")], pod("p", on="c"), "node name", "c", ["a", "b"], "it didn't name c"),
+        ([node("a"), node("b")], pod("p", on="c"), "node name", "c", ["a", "b"], "its nodeName were not c"),
         (
             [node("a", taints=[GPU]), node("b", taints=[GPU, SPOT])],
             pod("p"),
@@ -103,20 +103,20 @@ def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]
         (
             [node("a"), node("b", cpu="1500m"), pod("q", "a", "1")],
             pod("p", cpu="2"),
-            "request", "cpu", ["a", "b"], "it asked for 500m less cpu (on 1 of them more than that)",
+            "request", "cpu", ["a", "b"], "it requested 500m less cpu (a larger change is needed on 1 of them)",
         ),
         ([node("a", pods=1), pod("q", "a"), pod("r", "a")], pod("p"), "pods", "pods", ["a"],
          "the node allowed 2 more pods"),
         (
             [node("a"), pod("q", "a", port=80)],
             pod("p", port=80),
-            "host port", "80/TCP", ["a"], "it didn't ask for host port 80/TCP",
+            "host port", "80/TCP", ["a"], "it did not request host port 80/TCP",
         ),
         (
             [node("a", "z1"), node("b", "z2", cpu="0"), pod("q", "a")],
             pod("p", cpu="1", topologySpreadConstraints=[spread(nodeAffinityPolicy="Ignore")]),
             "spread", f"{ZONE}, max skew 1", ["a"],
-            f"its spread over {ZONE} were only preferred (ScheduleAnyway)",
+            f"its spread over {ZONE} were soft (ScheduleAnyway)",
         ),
         (
             [node("a", "z1"), node("b")],
@@ -190,7 +190,7 @@ def test_a_users_filter_is_asked_about_the_cut_request() -> None:
     policy = k8slab.policy("kube-default").with_filter(not_small)
     found = ask([node("a", cpu="500m"), node("b", cpu="700m")], pod("p", cpu="1"), policy)
     assert told(found) == [([("request", "cpu")], ["b"])]
-    assert found.changes[0].text == "it asked for 300m less cpu"
+    assert found.changes[0].text == "it requested 300m less cpu"
 
 
 def test_pods_that_differ_in_a_lifted_term_alone_are_told_apart_from_others() -> None:
@@ -216,7 +216,7 @@ def test_all_sets_as_small_are_told_those_that_open_most_first() -> None:
     assert told(found) == [([("taint", "{dedicated: gpu}")], ["a", "b"]), ([("request", "cpu")], ["c", "e"])]
     assert found.text == (
         "default/p would run on 2 nodes (a, b) if it tolerated {dedicated: gpu}; "
-        "or on 2 nodes (e, c) if it asked for 100m less cpu (on 1 of them more than that)."
+        "or on 2 nodes (e, c) if it requested 100m less cpu (a larger change is needed on 1 of them)."
     )
     second = found.frame.iloc[1].to_dict()
     assert second == {"change": 1, "constraint": "request", "what": "cpu", "cut": 100, "unit": "milli",
@@ -239,7 +239,7 @@ def test_several_requests_are_cut_on_the_node_that_has_most_of_them() -> None:
     found = ask([node("a", cpu="1"), node("b", cpu="3"), node("c", cpu="2")], asked)
     (change,) = found.changes
     assert (change.best, change.cuts, change.enough) == ("b", {"cpu": 1000, "memory": 8 * 2**30}, 1)
-    words = "it asked for 1 core less cpu and it asked for 8 GiB less memory (on 2 of them more than that)"
+    words = "it requested 1 core less cpu and it requested 8 GiB less memory (a larger change is needed on 2 of them)"
     assert change.text == words
 
 
@@ -279,7 +279,7 @@ def test_without_an_affinity_term_the_pod_may_be_the_first_of_its_group() -> Non
 def test_a_pod_that_fits_needs_no_change() -> None:
     found = ask([node("a"), node("b", cpu="0")], pod("p", cpu="1"))
     assert told(found) == [([], ["a"])]
-    assert found.text == "default/p needs no change: 1 node (a) would take it as it is."
+    assert found.text == "default/p needs no change: it already fits on 1 node (a)."
     assert len(found.frame) == 0
 
 
@@ -288,7 +288,9 @@ def test_more_than_a_few_constraints_are_no_small_change() -> None:
     assert ask([node("a")], pod("p", nodeSelector=labels)).size == MAX_CONSTRAINTS
     found = ask([node("a")], pod("p", cpu="9", nodeSelector=labels))
     assert (found.size, found.fewest, found.changes) == (-1, MAX_CONSTRAINTS + 1, ())
-    assert found.text == "No change of up to 4 constraints would let default/p run. Each node needs at least 5 lifted."
+    assert found.text == (
+        "No change of up to 4 constraints would let default/p run. Each node needs at least 5 constraints relaxed."
+    )
     assert len(found.frame) == 0
 
 
@@ -297,15 +299,15 @@ def test_a_search_that_is_broken_off_says_so(monkeypatch: pytest.MonkeyPatch) ->
     apps = [term(f"db{number}", HOSTNAME) for number in range(3)]
     found = ask([node("a")], pod("p", affinity=near(*apps)))
     assert (found.size, found.complete) == (-1, False)
-    assert found.text == ("No change of up to 4 constraints is known that would let default/p run. "
-                          "The search was broken off after 3 relaxed pods, so there may be others.")  # fmt: skip
+    assert found.text == ("No change of up to 4 constraints was found that would let default/p run. "
+                          "The search stopped after 3 combinations, so other changes may exist.")  # fmt: skip
 
 
 def test_a_cluster_without_nodes() -> None:
     nodes, pods = inputs([node("a")], pod("p"))
     nodes = replace(nodes, alive=np.zeros(1, dtype=np.bool_))
     found = smallest_change(k8slab.policy("kube-default"), nodes, pods, 0)
-    assert found.text == "default/p can't run: there are no nodes."
+    assert found.text == "default/p cannot run: there are no nodes."
 
 
 def test_names_are_escaped_and_the_table_is_shown() -> None:

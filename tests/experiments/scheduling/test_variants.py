@@ -103,7 +103,7 @@ def test_pods_leave_as_schedule_lets_them() -> None:
         assert result[name].rows_at_end.tolist() == alone.rows_at_end.tolist(), name
     assert result["twice"].node_rows.tolist() != k8slab.schedule(CLUSTER, cpu, order=order).node_rows.tolist()
     assert result.manifest()["departures"] == churn.tolist()
-    with pytest.raises(InputError, match=r"departures\[0\] is 0; the pod arrives as number"):
+    with pytest.raises(InputError, match=r"departures\[0\] is 0, but the pod has arrival index"):
         k8slab.what_if(CLUSTER, WORKLOAD, variants, order=order, departures=np.zeros(len(WORKLOAD), dtype=np.int64))
 
 
@@ -124,18 +124,18 @@ def test_it_shows_itself() -> None:
 @pytest.mark.parametrize(
     ("variants", "message"),
     [
-        ({}, "variants is {}; wanted a mapping of a name to its changes, one or more"),
-        ([{}], r"variants is \[{}\]; wanted a mapping"),
-        ({"a": 3}, "variant 'a' is 3; wanted a mapping such as"),
+        ({}, "variants is {}; expected a non-empty mapping of names to changes"),
+        ([{}], r"variants is \[{}\]; expected a non-empty mapping"),
+        ({"a": 3}, "variant 'a' is 3; expected a mapping such as"),
         ({"a": {"sed": 1}}, "no change of variant 'a' 'sed'|'sed'.*did you mean 'seed'"),
         ({"a": {"requests": {"cpus": 2}}}, "'cpus'.*did you mean 'cpu'"),
-        ({"a": {"requests": -1}}, "variant 'a': requests of cpu times -1; wanted a number, 0 or more"),
-        ({"a": {"requests": 1e30}}, "variant 'a': requests of cpu times 1e.30 are .* at the most; wanted below 2.53"),
+        ({"a": {"requests": -1}}, "variant 'a': the cpu factor is -1; expected a number, 0 or more"),
+        ({"a": {"requests": 1e30}}, "variant 'a': requests of cpu times 1e.30 reach .*; expected less than 2.53"),
         ({"a": {"weights": {"Spread": 1}}}, "'Spread'"),
-        ({"a": {"weights": 3}}, "variant 'a': weights is 3; wanted a mapping of a score to its weight"),
-        ({"a": {"weights": None}}, "variant 'a': weights is None; wanted a mapping"),
+        ({"a": {"weights": 3}}, "variant 'a': weights is 3; expected a mapping of score names to weights"),
+        ({"a": {"weights": None}}, "variant 'a': weights is None; expected a mapping"),
         ({"a": {"policy": "best"}}, "'best'.*did you mean 'best-fit'"),
-        ({"a": {"seed": -1}}, "seed=-1 is not a whole number"),
+        ({"a": {"seed": -1}}, "seed=-1; expected an integer"),
     ],
 )
 def test_what_cannot_be_used_is_told_before_the_first_run(variants: Any, message: str) -> None:
@@ -149,7 +149,7 @@ def test_unknown_variants_and_metrics_are_told() -> None:
         result["hal"]
     with pytest.raises(UnknownName, match="did you mean 'placed'"):
         result.plot("place")
-    with pytest.raises(InputError, match="workers=0: wanted 1 or more"):
+    with pytest.raises(InputError, match="workers=0: expected 1 or more"):
         k8slab.what_if(CLUSTER, WORKLOAD, {"a": {}}, workers=0)
 
 

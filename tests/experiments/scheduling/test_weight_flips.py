@@ -43,7 +43,7 @@ def test_a_replay_stands_where_each_decision_stood(shop: Placement) -> None:
         alone = shop.evaluate(number)
         assert judged.chosen == alone.chosen
         assert np.array_equal(judged.total, alone.total)
-    with pytest.raises(InputError, match="arrival 2 comes after 5: numbers must rise"):
+    with pytest.raises(InputError, match="arrival 2 comes after 5: expected numbers in ascending order"):
         list(shop.replay([5, 2]))
 
 
@@ -70,8 +70,8 @@ def test_on_a_sample_dump_taints_are_a_switch_and_resources_a_dial() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"factors": [-1.0]}, r"factor -1\.0 of a weight: wanted a number from 0 up"),
-        ({"every": 0}, "every=0: wanted 1 or more"),
+        ({"factors": [-1.0]}, r"weight factor -1\.0: expected a number, 0 or more"),
+        ({"every": 0}, "every=0: expected 1 or more"),
     ],
 )
 def test_what_makes_no_sense_is_told(shop: Placement, arguments: dict[str, object], message: str) -> None:
