@@ -214,7 +214,7 @@ def compiled_here(function):
 
 def test_a_called_kernel_is_compiled_once_for_numbers_written_out_and_others():
     compiled_here(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
-    assert len(_add._called.overloads) == 1
+    assert len(_add._callee.overloads) == 1
 
 
 class _Part(NamedTuple):
@@ -305,7 +305,7 @@ def test_what_a_kernel_gives_back_of_what_it_was_lent_stays_as_it_is():
 
 def test_a_tuple_that_is_lent_is_one_argument():
     compiled_here(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
-    library = next(iter(_of_part._called.overloads.values())).library
+    library = next(iter(_of_part._callee.overloads.values())).library
     (function,) = (each for each in library._final_module.functions if "_of_part" in each.name)
     # What is returned, the exception, the tuple, the number.
     assert len(list(function.arguments)) == 4

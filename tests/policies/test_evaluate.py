@@ -72,7 +72,7 @@ def test_a_gated_pod_waits_whatever_is_free() -> None:
     check_frame("explanation", told.frame)
     assert told.frame["refused_by"].tolist() == ["SchedulingGates"] * 2
     assert told.frame["reason"].tolist() == [found.gate] * 2
-    assert told.text == f"p0 was not tried under kube-default: {found.gate}."
+    assert told.text == f"p0 was not attempted by kube-default: {found.gate}."
     assert told.plot().get_title(loc="left") == "Why p0 found no node"
     assert k8slab.schedule(cluster, workload, path="scan").node_rows.tolist() == [-1, 0]
 
@@ -122,7 +122,7 @@ def test_a_promised_node_goes_before_better_ones(rule: Policy) -> None:
     cluster = nodes_of((10, 10), (10, 10), (10, 10), **known)
     placement = k8slab.schedule(cluster, pods_of((1, 1), (1, 1)), rule, progress=False)
     assert placement.node_rows.tolist() == [1, 0], "once it is there, the promise is over and others find the best"
-    assert "It had been promised that node." in placement.explain("p0").text
+    assert "That node was its nominated node." in placement.explain("p0").text
     state = cluster.new_state()
     assert Placer(rule, state).place([state.pod_row("p0")]).tolist() == [1]
 
@@ -132,7 +132,7 @@ def test_a_promised_node_that_is_full_is_passed_over() -> None:
                        nominated=pods_of((4, 4)), nominated_node=[1])  # fmt: skip
     placement = k8slab.schedule(cluster, pods_of((4, 4)), KUBE, progress=False)
     assert placement.node_rows.tolist() == [0]
-    assert "promised" not in placement.explain("p0").text
+    assert "nominated" not in placement.explain("p0").text
 
 
 def test_a_promise_is_lost_to_a_more_important_pod() -> None:
@@ -311,14 +311,14 @@ def test_scores_that_pass_a_pod_over_count_nothing_whatever_their_weight() -> No
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"candidate_percent": -1}, "DefaultPreemption: candidate_percent is -1, wanted 0 to 100"),
-        ({"candidate_percent": 101}, "DefaultPreemption: candidate_percent is 101, wanted 0 to 100"),
-        ({"candidates": -1}, "DefaultPreemption: candidates is -1, wanted 1 or more"),
-        ({"candidate_percent": 0, "candidates": 0}, "DefaultPreemption: candidates is 0, wanted 1 or more"),
-        ({"candidate_percent": "10"}, "DefaultPreemption: candidate_percent is '10', wanted a whole number"),
-        ({"candidate_percent": None}, "DefaultPreemption: candidate_percent is None, wanted a whole number"),
-        ({"candidates": 1.5}, r"DefaultPreemption: candidates is 1\.5, wanted a whole number"),
-        ({"candidates": True}, "DefaultPreemption: candidates is True, wanted a whole number"),
+        ({"candidate_percent": -1}, "DefaultPreemption: candidate_percent is -1; expected 0 to 100"),
+        ({"candidate_percent": 101}, "DefaultPreemption: candidate_percent is 101; expected 0 to 100"),
+        ({"candidates": -1}, "DefaultPreemption: candidates is -1; expected 1 or more"),
+        ({"candidate_percent": 0, "candidates": 0}, "DefaultPreemption: candidates is 0; expected 1 or more"),
+        ({"candidate_percent": "10"}, "DefaultPreemption: candidate_percent='10'; expected an integer"),
+        ({"candidate_percent": None}, "DefaultPreemption: candidate_percent=None; expected an integer"),
+        ({"candidates": 1.5}, r"DefaultPreemption: candidates=1\.5; expected an integer"),
+        ({"candidates": True}, "DefaultPreemption: candidates=True; expected an integer"),
     ],
 )
 def test_bad_arguments_of_preemption_are_told(arguments: dict[str, Any], message: str) -> None:
@@ -338,7 +338,7 @@ def test_a_policy_without_a_post_filter_refuses_to_preempt() -> None:
     best_fit = k8slab.policy("best-fit")
     snapshot = best_fit.snapshot(*build_columns(cluster, workload))
     found = best_fit.judge(snapshot, 0)
-    with pytest.raises(InputError, match="policy 'best-fit' preempts no pods: it has no post_filter"):
+    with pytest.raises(InputError, match="policy 'best-fit' has no post_filter; call with_post_filter"):
         best_fit.preempt(snapshot, 0, found)
     assert k8slab.schedule(cluster, workload, best_fit).placed == 0
     # Any policy may have one, and kube-default may do without.

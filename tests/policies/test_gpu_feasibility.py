@@ -164,7 +164,7 @@ def test_explanations_name_the_gpu_constraint():
         "0/1 nodes are available: 1 node(s) didn't have a GPU of a model that the pod accepts.",
     ]
     assert "Insufficient free GPU devices" in str(placement.explain("p2"))
-    assert "other GPUs than A10" in str(placement.explain("p3").smallest_change())
+    assert "GPU models other than A10" in str(placement.explain("p3").smallest_change())
 
 
 def test_what_if_varies_the_gpu_model():

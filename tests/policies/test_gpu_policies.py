@@ -166,7 +166,7 @@ def test_many_at_once_get_the_devices_that_they_get_one_by_one():
 
 
 def test_a_pod_that_asks_part_of_a_second_gpu_is_refused():
-    with pytest.raises(InputError, match=r"pod 'p-0' requests 1,500 milli-GPU; wanted a share of one GPU, up to 1,000"):
+    with pytest.raises(InputError, match=r"pod 'p-0' requests 1,500 milli-GPU; expected a share of one GPU, up to 1,0"):
         k8slab.schedule(cluster_of([(9, 9, 2, 0)]), workload_of([(0, 500, 3, "")], [(0, 0)]), "fgd")
 
 
@@ -188,11 +188,11 @@ def test_typical_pods_are_an_argument():
 @pytest.mark.parametrize(
     ("typical", "message"),
     [
-        (3, r"typical=3: wanted a Workload, or rows of mCPU"),
-        ([("x", 1, 1, "", 1)], r"typical=\[\(.x., 1, 1, .., 1\)\]: wanted a Workload, or rows of mCPU"),
-        ([(1, 2)], r"wanted a Workload, or rows"),
-        ([(0, 500, 2, "", 1)], r"0 mCPU, 500 milli of each of 2 GPUs, 1 of them: wanted no GPU, a share of one"),
-        ([(0, 500, 1, "", 0)], r"0 of them: wanted"),
+        (3, r"typical=3: expected a Workload, or rows of \(mCPU"),
+        ([("x", 1, 1, "", 1)], r"typical=\[\(.x., 1, 1, .., 1\)\]: expected a Workload, or rows of \(mCPU"),
+        ([(1, 2)], r"expected a Workload, or rows"),
+        ([(0, 500, 2, "", 1)], r"0 mCPU, 500 milli per GPU, 2 GPUs and 1 pods?; expected .* no GPU, a share of one"),
+        ([(0, 500, 1, "", 0)], r"and 0 pods; expected at least 1 pod"),
     ],
 )
 def test_typical_pods_that_are_none(typical, message):
@@ -202,9 +202,9 @@ def test_typical_pods_that_are_none(typical, message):
 
 def test_a_largest_node_that_is_not_the_largest():
     cluster, workload = cluster_of([(64_000, 9, 4, 0)]), workload_of([(0, 500, 1, "")], [(0, 0)])
-    with pytest.raises(InputError, match=r"node 'n-0' has 4,000 milli of GPUs; the largest node was said"):
+    with pytest.raises(InputError, match=r"node 'n-0' has 4,000 milli-GPU; the policy's largest node has only 2,000"):
         k8slab.schedule(cluster, workload, policy("fgd-best-fit", largest_gpus=2))
-    with pytest.raises(InputError, match=r"largest_cpu_milli=0; wanted a whole number, 1 or more"):
+    with pytest.raises(InputError, match=r"largest_cpu_milli=0; expected an integer, 1 or more"):
         policy("fgd-best-fit", largest_cpu_milli=0)
     with pytest.raises(InputError, match="policy 'fgd' takes typical, largest_cpu_milli, largest_gpus, not"):
         policy("fgd", resources={})
@@ -220,7 +220,7 @@ def test_random_draws_the_gpu_of_a_share_by_the_seed():
 
 
 def test_a_node_of_more_gpus_than_bits_is_refused():
-    with pytest.raises(InputError, match=r"node 'n-0' has 64 GPUs; wanted 63 or less"):
+    with pytest.raises(InputError, match=r"node 'n-0' has 64 GPUs; expected at most 63"):
         k8slab.schedule(cluster_of([(9, 9, 64, 0)]), workload_of([(0, 500, 1, "")], [(0, 0)]), "fgd")
 
 
@@ -228,13 +228,13 @@ def test_memory_of_shared_gpus_is_refused():
     frame = {"node": ["a"], "cpu": [8], "memory": ["8Gi"], "aliyun.com/gpu-mem": [32], "aliyun.com/gpu-count": [2]}
     cluster = Cluster.from_frame(frame)
     pods = {"pod": ["p", "q"], "cpu": [1, 1], "memory": ["1Gi"] * 2}
-    with pytest.raises(InputError, match=r"pod 'q' requests 10 of aliyun\.com/gpu-mem, and GpuDevices knows GPUs by"):
+    with pytest.raises(InputError, match=r"pod 'q' requests 10 of aliyun\.com/gpu-mem, but GpuDevices supports only"):
         k8slab.schedule(cluster, Workload.from_frame({**pods, "aliyun.com/gpu-mem": [0, 10]}), "fgd")
     assert k8slab.schedule(cluster, Workload.from_frame(pods), "fgd").placed == 2
 
 
 def test_a_choice_that_is_none():
-    with pytest.raises(InputError, match="choice='best' is none of 'fullest', 'fragmented', 'random'"):
+    with pytest.raises(InputError, match="choice='best' is not one of 'fullest', 'fragmented', 'random'"):
         plugins.GpuDevices("best")
 
 

@@ -75,7 +75,7 @@ def by_every_path(policy, nodes, pods, **options) -> list[int]:
     rows = {path: placed(policy, nodes, pods, path, **options) for path in (PATHS[1:] if compares else PATHS)}
     assert all(found == rows["stepwise"] for found in rows.values())
     if compares:
-        with pytest.raises(InputError, match="score 'TaintToleration' compares nodes; path='groups', path='scan' and"):
+        with pytest.raises(InputError, match="'TaintToleration' is normalized across nodes. Use path='groups', path="):
             placed(policy, nodes, pods, "tree", **options)
     return rows["stepwise"]
 
@@ -415,7 +415,7 @@ def test_what_numba_can_not_compile_is_told():
     def wild(score):
         score[:] = {"a": [1, "b"]}["a"]
 
-    with pytest.raises(PluginError, match="numba can't compile plug-in 'wild'"):
+    with pytest.raises(PluginError, match="numba cannot compile plugin 'wild'"):
         run(wild)
 
 
@@ -445,13 +445,13 @@ def test_unknown_inputs_and_names_say_the_nearest():
         def misspelt(fre_cpu_milli, score):
             score[:] = 0.0
 
-    with pytest.raises(PluginError, match="last parameter must be 'score'"):
+    with pytest.raises(PluginError, match="last parameter must be the output 'score'"):
 
         @policies.score_plugin
         def headless(free):
             free[:] = 0.0
 
-    with pytest.raises(PluginError, match="is no input"):
+    with pytest.raises(PluginError, match="is not an input"):
         policies.score_plugin(spot="true")(lambda spot, score: None)
     with pytest.raises(UnknownName, match="did you mean 'best-fit'"):
         policies.policy("bestfit")

@@ -102,7 +102,7 @@ def test_multi_point_switches_off_everywhere() -> None:
     found = configured({"multiPoint": disabled("InterPodAffinity", "DefaultPreemption")})
     assert "InterPodAffinity" not in [*filters(found), *weights(found)]
     assert found.post_filter is None
-    with pytest.warns(UserWarning, match="SchedulingGates is off"):
+    with pytest.warns(UserWarning, match="disabling SchedulingGates has no effect"):
         found = configured({"multiPoint": {**disabled("*"), **enabled("NodeResourcesFit", "NodeName")}})
     assert (filters(found), weights(found)) == (["NodeResourcesFit", "NodeName"], {"NodeResourcesFit": 1})
     assert found.post_filter is None
@@ -281,18 +281,18 @@ def test_policies_of_files_are_told_apart_by_the_files_names(tmp_path: Path) -> 
         ("none.yaml", "cannot read a configuration from 'none.yaml': there is no such file"),
         ("{", "the configuration: not JSON"),
         ("a:\n- b: [", "the configuration: not YAML"),
-        ("a\nb", "the configuration is a string; wanted an object"),
-        ([], "wanted a path, a text or an object"),
-        ({"kind": "Pod"}, "found Pod; wanted KubeSchedulerConfiguration"),
+        ("a\nb", "the configuration is a string; expected an object"),
+        ([], "expected a path, a string or an object"),
+        ({"kind": "Pod"}, "found Pod; expected KubeSchedulerConfiguration"),
         ({"apiVersion": "kubescheduler.config.k8s.io/v1beta3"}, "apiVersion is 'kubescheduler.config.k8s.io/v1beta3'"),
         ({"profile": []}, "unknown field 'profile'; did you mean 'profiles'?"),
-        ({"profiles": {}}, "profiles is {}; wanted a list"),
-        ({"profiles": [[]]}, "profiles[0] is []; wanted an object"),
+        ({"profiles": {}}, "profiles is {}; expected a list"),
+        ({"profiles": [[]]}, "profiles[0] is []; expected an object"),
         ({"profiles": [{"plugin": {}}]}, "did you mean 'plugins'? Known: percentageOfNodesToScore"),
-        ({"profiles": [{}, {}]}, "profiles[1].schedulerName is 'default-scheduler'; wanted a name of its own"),
-        ({"profiles": [{"schedulerName": 7}]}, "profiles[0].schedulerName is 7; wanted a text"),
-        ({"percentageOfNodesToScore": 101}, "percentageOfNodesToScore is 101; wanted a whole number from 0 to 100"),
-        ({1: 2}, "wanted keys that are texts, not 1"),
+        ({"profiles": [{}, {}]}, "profiles[1].schedulerName is 'default-scheduler'; expected a unique name"),
+        ({"profiles": [{"schedulerName": 7}]}, "profiles[0].schedulerName is 7; expected a string"),
+        ({"percentageOfNodesToScore": 101}, "percentageOfNodesToScore is 101; expected an integer from 0 to 100"),
+        ({1: 2}, "expected string keys, not 1"),
     ],
 )
 def test_what_is_no_configuration(source: Any, message: str) -> None:
@@ -306,18 +306,18 @@ def test_what_is_no_configuration(source: Any, message: str) -> None:
     ("points", "message"),
     [
         ({"scores": {}}, "unknown extension point 'scores'; did you mean 'score'?"),
-        ({"score": []}, "plugins.score is []; wanted an object"),
+        ({"score": []}, "plugins.score is []; expected an object"),
         ({"score": {"enable": []}}, "unknown field 'enable'; did you mean 'enabled'?"),
-        ({"score": enabled("NodeResourceFit")}, "unknown plug-in 'NodeResourceFit'; did you mean 'NodeResourcesFit'?"),
-        ({"score": enabled("NodeResourceFit")}, "It stands in profiles[0].plugins.score.enabled[0].name."),
-        ({"multiPoint": enabled("Coscheduling")}, "unknown plug-in 'Coscheduling'"),
-        ({"score": enabled("ImageLocality", "ImageLocality")}, "enabled[1].name is 'ImageLocality'; wanted each"),
-        ({"score": enabled(ImageLocality=-1)}, "enabled[0].weight is -1; wanted a whole number from 0"),
-        ({"score": enabled(ImageLocality="2")}, "enabled[0].weight is '2'; wanted a whole number"),
-        ({"filter": enabled("ImageLocality")}, "filter.enabled is 'ImageLocality'; wanted a plug-in that has filter"),
-        ({"score": {"enabled": [{}]}}, "score.enabled[0].name is None; wanted a text"),
-        ({"preFilter": disabled("NodeResourcesFit")}, "NodeResourcesFit is off at preFilter and on at filter"),
-        ({"preScore": disabled("*")}, "TaintToleration is off at preScore and on at score"),
+        ({"score": enabled("NodeResourceFit")}, "unknown plugin 'NodeResourceFit'; did you mean 'NodeResourcesFit'?"),
+        ({"score": enabled("NodeResourceFit")}, "Check profiles[0].plugins.score.enabled[0].name."),
+        ({"multiPoint": enabled("Coscheduling")}, "unknown plugin 'Coscheduling'"),
+        ({"score": enabled("ImageLocality", "ImageLocality")}, "enabled[1].name is 'ImageLocality'; expected each"),
+        ({"score": enabled(ImageLocality=-1)}, "enabled[0].weight is -1; expected an integer from 0"),
+        ({"score": enabled(ImageLocality="2")}, "enabled[0].weight is '2'; expected an integer"),
+        ({"filter": enabled("ImageLocality")}, "filter.enabled is 'ImageLocality'; expected a plugin that implements"),
+        ({"score": {"enabled": [{}]}}, "score.enabled[0].name is None; expected a string"),
+        ({"preFilter": disabled("NodeResourcesFit")}, "NodeResourcesFit is disabled at preFilter but enabled at filter"),
+        ({"preScore": disabled("*")}, "TaintToleration is disabled at preScore but enabled at score"),
     ],
 )  # fmt: skip
 def test_plugins_that_kube_scheduler_would_refuse(points: Json, message: str) -> None:
@@ -335,29 +335,29 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
     ("name", "args", "message"),
     [
         ("NodeResourcesFi", {}, "did you mean 'NodeResourcesFit'?"),
-        ("NodeResourcesFit", [], "pluginConfig[0].args is []; wanted an object"),
-        ("NodeResourcesFit", {"kind": "NodeAffinityArgs"}, "args.kind is 'NodeAffinityArgs'; wanted NodeResourcesFitA"),
+        ("NodeResourcesFit", [], "pluginConfig[0].args is []; expected an object"),
+        ("NodeResourcesFit", {"kind": "NodeAffinityArgs"}, "args.kind is 'NodeAffinityArgs'; expected NodeResourcesFitA"),
         ("NodeResourcesFit", {"scoringStrategi": {}}, "unknown argument of NodeResourcesFit 'scoringStrategi'"),
-        ("NodeResourcesFit", {"ignoredResources": "x"}, "args.ignoredResources is a string; wanted a list"),
-        ("NodeResourcesFit", {"ignoredResourceGroups": ["a/b"]}, "ignoredResourceGroups[0] is 'a/b'; wanted a group"),
-        ("NodeResourcesFit", {"scoringStrategy": {"type": "Most"}}, "scoringStrategy.type is 'Most'; wanted one of"),
+        ("NodeResourcesFit", {"ignoredResources": "x"}, "args.ignoredResources is a string; expected a list"),
+        ("NodeResourcesFit", {"ignoredResourceGroups": ["a/b"]}, "ignoredResourceGroups[0] is 'a/b'; expected a group"),
+        ("NodeResourcesFit", {"scoringStrategy": {"type": "Most"}}, "scoringStrategy.type is 'Most'; expected one of"),
         ("NodeResourcesFit", {"scoringStrategy": {"kind": "x"}}, "unknown field 'kind'"),
-        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{}]}}, "resources[0].name is None; wanted a text"),
+        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{}]}}, "resources[0].name is None; expected a string"),
         ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu", "weight": 101}]}}, "from 0 to 100"),
-        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}}, "wanted each resource once"),
-        ("NodeResourcesFit", {"scoringStrategy": RATIO}, "requestedToCapacityRatio is None; wanted an object"),
-        ("NodeResourcesBalancedAllocation", {"resources": [{"name": "cpu", "weight": 2}]}, "number from 0 to 1"),
+        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}}, "expected each resource at most once"),
+        ("NodeResourcesFit", {"scoringStrategy": RATIO}, "requestedToCapacityRatio is None; expected an object"),
+        ("NodeResourcesBalancedAllocation", {"resources": [{"name": "cpu", "weight": 2}]}, "integer from 0 to 1"),
         ("NodeAffinity", {"addedAffinity": {"required": {}}}, "unknown field 'required'. Known: preferredDuring"),
-        ("NodeAffinity", {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}}, "operator is 'Is'; wanted one"),
+        ("NodeAffinity", {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}}, "operator is 'Is'; expected one"),
         ("NodeAffinity", {"addedAffinity": {PREFERRED: [{"weight": -1, "preference": {}}]}}, "[0].weight is -1"),
-        ("PodTopologySpread", {"defaultConstraints": [POINT]}, "defaultingType is 'System'; wanted List"),
-        ("PodTopologySpread", {"defaultingType": "list"}, "defaultingType is 'list'; wanted one of System, List"),
+        ("PodTopologySpread", {"defaultConstraints": [POINT]}, "defaultingType is 'System'; expected List"),
+        ("PodTopologySpread", {"defaultingType": "list"}, "defaultingType is 'list'; expected one of System, List"),
         ("PodTopologySpread", {"defaultConstraints": [{**POINT, "maxSkw": 1}]}, "did you mean 'maxSkew'?"),
         ("PodTopologySpread", {"defaultConstraints": [{**POINT, "labelSelector": {}}]}, "labelSelector is {}"),
         ("PodTopologySpread", {"defaultConstraints": [POINT] * 2}, "defaultingType is 'System'"),
-        ("InterPodAffinity", {"hardPodAffinityWeight": 101}, "hardPodAffinityWeight is 101; wanted a whole number"),
+        ("InterPodAffinity", {"hardPodAffinityWeight": 101}, "hardPodAffinityWeight is 101; expected an integer"),
         ("InterPodAffinity", {"hardPodAffinityWeight": True}, "hardPodAffinityWeight is True"),
-        ("InterPodAffinity", {"ignorePreferredTermsOfExistingPods": 1}, "is 1; wanted true or false"),
+        ("InterPodAffinity", {"ignorePreferredTermsOfExistingPods": 1}, "is 1; expected true or false"),
         ("DefaultPreemption", {"minCandidateNodesPercentage": 101}, "minCandidateNodesPercentage is 101"),
         ("DefaultPreemption", {"minCandidateNodesPercentage": 0, "minCandidateNodesAbsolute": 0}, "above 0"),
         ("ImageLocality", {"threshold": 1}, "ImageLocality takes no arguments"),
@@ -372,10 +372,10 @@ def test_arguments_that_kube_scheduler_would_refuse(name: str, args: Any, messag
 @pytest.mark.parametrize(
     ("shape", "message"),
     [
-        ([], "shape is []; wanted one point or more"),
-        ([{"utilization": 101, "score": 1}], "shape[0].utilization is 101; wanted a whole number from 0 to 100"),
-        ([{"utilization": 5, "score": 11}], "shape[0].score is 11; wanted a whole number from 0 to 10"),
-        ([{"utilization": 5}, {"utilization": 5}], "shape[1].utilization is 5; wanted a whole number from 6 to 100"),
+        ([], "shape is []; expected at least one point"),
+        ([{"utilization": 101, "score": 1}], "shape[0].utilization is 101; expected an integer from 0 to 100"),
+        ([{"utilization": 5, "score": 11}], "shape[0].score is 11; expected an integer from 0 to 10"),
+        ([{"utilization": 5}, {"utilization": 5}], "shape[1].utilization is 5; expected an integer from 6 to 100"),
         ([{"utilization": True}], "shape[0].utilization is True"),
         ([{"utilisation": 5}], "did you mean 'utilization'?"),
     ],
@@ -388,12 +388,12 @@ def test_shapes_that_do_not_rise(shape: Any, message: str) -> None:
 
 def test_the_same_plugin_configured_twice() -> None:
     twice = {"profiles": [{"pluginConfig": [{"name": "ImageLocality"}] * 2}]}
-    with pytest.raises(InputError, match=r"pluginConfig\[1\].name is 'ImageLocality'; wanted each plug-in once"):
+    with pytest.raises(InputError, match=r"pluginConfig\[1\].name is 'ImageLocality'; expected each plugin at most once"):
         policy_from_configuration(twice)
 
 
 def test_the_same_default_constraint_twice() -> None:
-    with pytest.raises(InputError, match=r"defaultConstraints\[1\] is 'rack'; wanted each topologyKey once"):
+    with pytest.raises(InputError, match=r"defaultConstraints\[1\] is 'rack'; expected each topologyKey once"):
         configured(PodTopologySpread={"defaultingType": "List", "defaultConstraints": [POINT, POINT]})
 
 
@@ -413,7 +413,7 @@ def test_the_share_of_nodes_to_score_is_heeded(document: Any, percentage: int | 
 
 
 def test_what_asks_others_is_said() -> None:
-    with pytest.warns(UserWarning, match="extenders are not asked"):
+    with pytest.warns(UserWarning, match="extenders are not supported"):
         policy_from_configuration({"extenders": [{"urlPrefix": "http://x"}]})
 
 
@@ -433,13 +433,13 @@ def test_selectors() -> None:
 @pytest.mark.parametrize(
     ("found", "message"),
     [
-        ([], "s is []; wanted an object"),
-        ({"matchLabels": {"a": 1}}, "s.matchLabels.a is 1; wanted a text"),
-        ({"matchExpressions": {}}, "s.matchExpressions is {}; wanted a list"),
-        ({"matchExpressions": [{"operator": "In"}]}, "s.matchExpressions[0].key is None; wanted a text"),
-        ({"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]}, "operator is 'Gt'; wanted one of In"),
-        ({"matchExpressions": [{"key": "a", "operator": "In"}]}, "values is []; wanted one value or more for In"),
-        ({"matchExpressions": [{"key": "a", "operator": "Exists", "values": ["1"]}]}, "wanted no values for Exists"),
+        ([], "s is []; expected an object"),
+        ({"matchLabels": {"a": 1}}, "s.matchLabels.a is 1; expected a string"),
+        ({"matchExpressions": {}}, "s.matchExpressions is {}; expected a list"),
+        ({"matchExpressions": [{"operator": "In"}]}, "s.matchExpressions[0].key is None; expected a string"),
+        ({"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]}, "operator is 'Gt'; expected one of In"),
+        ({"matchExpressions": [{"key": "a", "operator": "In"}]}, "values is []; expected at least one value for In"),
+        ({"matchExpressions": [{"key": "a", "operator": "Exists", "values": ["1"]}]}, "expected no values for Exists"),
     ],
 )
 def test_selectors_that_do_not_parse(found: Any, message: str) -> None:
@@ -471,7 +471,7 @@ def test_node_terms() -> None:
     term = NodeTerm((), (Requirement("metadata.name", "In", ("n1",)),))
     assert parse_node_terms({"nodeSelectorTerms": [fields]}, "t") == (term,)
     assert parse_preferred_node_terms([{"weight": 0, "preference": fields}], "p") == ((0, term),)
-    with pytest.raises(InputError, match=r"p\[0\]\.weight is None; wanted a whole number"):
+    with pytest.raises(InputError, match=r"p\[0\]\.weight is None; expected an integer"):
         parse_preferred_node_terms([{"preference": fields}], "p")
 
 
@@ -479,9 +479,9 @@ def test_spread_constraints() -> None:
     policies = {"nodeAffinityPolicy": "Ignore", "nodeTaintsPolicy": "Honor", "labelSelector": {}}
     assert parse_spread_constraint({**POINT, **policies}, "c") == SpreadConstraint("rack", 1, False, (), 1, False, True)
     for change, message in (
-        ({"whenUnsatisfiable": None}, "c.whenUnsatisfiable is None; wanted one of DoNotSchedule, ScheduleAnyway"),
-        ({"maxSkew": 0}, "c.maxSkew is 0; wanted a whole number from 1"),
-        ({"nodeTaintsPolicy": "honor"}, "c.nodeTaintsPolicy is 'honor'; wanted one of Honor, Ignore"),
+        ({"whenUnsatisfiable": None}, "c.whenUnsatisfiable is None; expected one of DoNotSchedule, ScheduleAnyway"),
+        ({"maxSkew": 0}, "c.maxSkew is 0; expected an integer from 1"),
+        ({"nodeTaintsPolicy": "honor"}, "c.nodeTaintsPolicy is 'honor'; expected one of Honor, Ignore"),
     ):
         with pytest.raises(InputError) as caught:
             parse_spread_constraint({**POINT, **change}, "c")

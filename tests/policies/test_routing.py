@@ -101,8 +101,8 @@ def test_profiles_share_gpu_devices():
 def test_explanations_use_and_name_the_profile():
     policy = routed(pinned("batch", "nowhere"), pinned(DEFAULT, "zone-1"))
     placement = k8slab.schedule(Cluster.synthetic(1), equal_pods(None, "batch", None, cpu=10), policy)
-    assert "went to node-0 under config (profile default-scheduler)" in placement.explain("p0").text
-    assert "no node under config (profile batch)" in placement.explain("p1").text
+    assert "was placed on node-0 by config (profile default-scheduler)" in placement.explain("p0").text
+    assert "is unschedulable under config (profile batch)" in placement.explain("p1").text
     assert "affinity" in placement.explain("p1").smallest_change().text
     assert placement.unschedulable()["message"].str.contains("Insufficient cpu").tolist() == [False, True]
 
@@ -116,7 +116,7 @@ def test_pods_without_a_profile_are_reported_and_use_the_default_profile():
 def test_index_is_available_only_if_the_pods_use_one_profile():
     cluster, policy = Cluster.synthetic(3), routed(*ZONES)
     assert k8slab.schedule(cluster, equal_pods("batch"), policy, path="tree").node_rows.tolist() == [1]
-    with pytest.raises(InputError, match="can't run its profiles by path 'tree'"):
+    with pytest.raises(InputError, match="cannot run its profiles on path 'tree'"):
         k8slab.schedule(cluster, equal_pods("batch", None), policy, path="tree")
 
 

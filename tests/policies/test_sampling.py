@@ -199,9 +199,9 @@ def test_a_comparison_can_be_made_again_with_its_samples() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"percentage": 101}, "sampled: percentage is 101, wanted a whole number, 0 to 100"),
-        ({"percentage": 2.5}, "sampled: percentage is 2.5, wanted a whole number, 0 to 100"),
-        ({"at_least": 0}, "sampled: at_least is 0, wanted a whole number, 1 or more"),
+        ({"percentage": 101}, "sampled: percentage is 101; expected an integer, 0 to 100"),
+        ({"percentage": 2.5}, "sampled: percentage is 2.5; expected an integer, 0 to 100"),
+        ({"at_least": 0}, "sampled: at_least is 0; expected an integer, 1 or more"),
     ],
 )
 def test_bad_shares_are_told(arguments, message) -> None:
@@ -213,5 +213,5 @@ def test_the_paths_that_look_at_all_nodes_refuse() -> None:
     inputs = inputs_of([node_of(f"n{i}") for i in range(4)], pod_of("p"))
     policy = policies.policy("best-fit").sampled(1, at_least=2)
     for path in ("tree", "groups"):
-        with pytest.raises(InputError, match=f"can't run by path '{path}': it looks at a sample of the nodes"):
+        with pytest.raises(InputError, match=f"cannot use path '{path}': it samples nodes"):
             policy.place(*inputs, path=path)

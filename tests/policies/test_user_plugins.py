@@ -205,7 +205,7 @@ def test_a_static_plugin_runs_on_the_tree_and_a_dynamic_one_stepwise_alike():
     slow = schedule(cluster_of_four(), work, base.with_score(likes_dynamic))
     assert (slow.path, slow.node_rows.tolist()) == ("stepwise", fast)
     for path in ("tree", "scan"):
-        with pytest.raises(InputError, match="looks at more than the node's own description; path='stepwise' can"):
+        with pytest.raises(InputError, match="depends on more than static node attributes. Use path='stepwise'"):
             schedule(cluster_of_four(), work, base.with_score(likes_dynamic), path=path)
 
 
@@ -220,7 +220,7 @@ def test_scores_that_cancel_beyond_exactness_run_stepwise():
         return k8slab.score_plugin(name=name)(lambda score: score.__setitem__(slice(None), sign * 2.0**60))
 
     policy = k8slab.policy("worst-fit").with_score(far(1)).with_score(far(-1))
-    with pytest.raises(InputError, match="beyond exact float64"):
+    with pytest.raises(InputError, match="not exact in float64"):
         schedule(cluster_of_four(), pods(), policy, path="tree")
     assert schedule(cluster_of_four(), pods(), policy).path == "stepwise"
 
@@ -243,7 +243,7 @@ def test_a_derived_filter_is_not_taken_for_the_shipped_one():
     policy = k8slab.policy("first-fit").without("TaintToleration").with_filter(Lenient())
     work = Workload.of([f"p{i}" for i in range(6)], [[0, 0, 1]] * 6)
     assert schedule(cluster_of_four(), work, policy).node_rows.tolist() == [0] * 5 + [1]
-    with pytest.raises(InputError, match="can't run by path 'tree'"):
+    with pytest.raises(InputError, match="cannot use path 'tree'"):
         schedule(cluster_of_four(), work, policy, path="tree")
 
 
@@ -273,7 +273,7 @@ def test_text_for_numba_is_told_before_numba_is_asked():
     def reads(rack, score):
         score[:] = 1.0
 
-    with pytest.raises(PluginError, match=r"'reads' wants a label's text, which numba can't take; .*label\(\"zone\"\)"):
+    with pytest.raises(PluginError, match=r"'reads' takes a string label, which numba does not.*label\(\"zone\"\)"):
         reads.raw(decision())
 
 
@@ -303,10 +303,10 @@ def test_weights_come_with_the_plugin_unless_given():
     assert base.with_score(likes_static, 5).scores[-1][1] == 5
     assert base.with_score(LeastAllocated()).scores[-1][1] == 1
     for weight in (-1, np.nan, np.inf, "2", None):
-        with pytest.raises(InputError, match="must be a number from 0 up"):
+        with pytest.raises(InputError, match="expected a finite, non-negative number"):
             k8slab.score_plugin(weight=weight)
         if weight is not None:
-            with pytest.raises(InputError, match="must be a number from 0 up"):
+            with pytest.raises(InputError, match="expected a finite, non-negative number"):
                 base.with_score(likes_static, weight)
             with pytest.raises(InputError, match="weight of 'BestFit'"):
                 base.with_weight("BestFit", weight)
@@ -317,7 +317,7 @@ def test_a_weight_of_a_half_runs_stepwise_and_counts():
     policy = k8slab.policy("first-fit").without("TaintToleration").with_score(likes_static, 0.5)
     placement = schedule(cluster_of_four(), work, policy)
     assert placement.explain("p").frame["likes:weighted"].tolist() == [5, 10, 15, 20]
-    with pytest.raises(InputError, match=r"weight 0\.5 of 'likes' is no whole number"):
+    with pytest.raises(InputError, match=r"weight 0\.5 of 'likes' is not an integer"):
         schedule(cluster_of_four(), work, policy, path="tree")
 
 
@@ -360,7 +360,7 @@ def test_a_score_of_the_same_name_takes_its_place():
 
 def test_unknown_plugins_are_told_with_the_nearest():
     policy = k8slab.policy("kube-default")
-    with pytest.raises(UnknownName, match="unknown plug-in of kube-default 'ImageLocalty'; did you mean 'Image"):
+    with pytest.raises(UnknownName, match="unknown plugin of kube-default 'ImageLocalty'; did you mean 'Image"):
         policy.without("ImageLocalty")
     # A filter that doesn't score has no weight.
     with pytest.raises(UnknownName, match="unknown score of kube-default 'NodePorts'"):
@@ -383,19 +383,19 @@ def test_without_takes_a_plugin_out_of_filters_and_scores():
 
 def test_what_is_no_plugin_is_told():
     policy = k8slab.policy("best-fit")
-    with pytest.raises(PluginError, match=r"likes .* is no score; make one with @k8slab\.score_plugin"):
+    with pytest.raises(PluginError, match=r"likes .* is not a score plugin; create one with @k8slab\.score_plugin"):
         policy.with_score(likes)
-    with pytest.raises(PluginError, match=r"NodePorts\(.*is no score"):
+    with pytest.raises(PluginError, match=r"NodePorts\(.*is not a score plugin"):
         policy.with_score(NodePorts())
-    with pytest.raises(PluginError, match=r"is no filter; make one with @k8slab\.filter_plugin"):
+    with pytest.raises(PluginError, match=r"is not a filter plugin; create one with @k8slab\.filter_plugin"):
         policy.with_filter(BestFit())
-    with pytest.raises(PluginError, match=r"is no filter; make one with @k8slab\.filter_plugin"):
+    with pytest.raises(PluginError, match=r"is not a filter plugin; create one with @k8slab\.filter_plugin"):
         policy.with_filter(likes_static)
 
 
 def test_resource_weights_and_shapes_are_checked():
     for weight in (-1, 1.5, True, "2", 10_001, np.nan):
-        with pytest.raises(InputError, match=r"LeastAllocated: weight of 'cpu' is .*, not a whole number from 0 to"):
+        with pytest.raises(InputError, match=r"LeastAllocated: weight of 'cpu' is .*; expected an integer from 0 to"):
             k8slab.policy("least-allocated", resources={"cpu": weight})
     with pytest.raises(UnknownName, match="unknown resource of BestFit 'gpus'"):
         schedule(cluster_of_four(), pods(), k8slab.policy("best-fit", resources={"gpus": 1}))
@@ -403,7 +403,7 @@ def test_resource_weights_and_shapes_are_checked():
         with pytest.raises(UnknownName, match=f"unknown resource of {plugin} 'memry'; did you mean 'memory'"):
             schedule(cluster_of_four(), pods(), k8slab.policy(policy, resources={"memry": 1}))
     for shape in ([], [(0, 0), (0, 5)], [(50, 1), (40, 2)], [(0, 11)], [(101, 1)], [(0.5, 1)], [1, 2], ["ab"]):
-        with pytest.raises(InputError, match="must be points of whole numbers"):
+        with pytest.raises(InputError, match="must be integer points"):
             k8slab.policy("requested-to-capacity", shape=shape)
     line = k8slab.policy("requested-to-capacity", shape=[[0, 10], [100, 0]]).scores[0][0]
     assert (line.shape, RequestedToCapacityRatio().shape) == (((0, 10), (100, 0)), ((0, 0), (70, 10), (100, 5)))
@@ -488,26 +488,26 @@ def test_missing_arrays_and_columns_are_told_when_it_runs():
     def counts(number, score):
         score[:] = number
 
-    with pytest.raises(UnknownName, match=r"unknown array of nodes 'wats'; did you mean 'watts'.*with_arrays"):
+    with pytest.raises(UnknownName, match=r"unknown node array 'wats'; did you mean 'watts'.*with_arrays"):
         explained(frugal)
-    with pytest.raises(UnknownName, match="unknown column of plug-in 'typo' 'cpu_mili'; did you mean 'cpu_milli'"):
+    with pytest.raises(UnknownName, match="unknown column of plugin 'typo' 'cpu_mili'; did you mean 'cpu_milli'"):
         explained(typo)
     with pytest.raises(PluginError, match=r"label\('rack'\)\.number\(\): could not convert string to float: 'x'"):
         explained(counts)
 
 
 def test_what_can_not_be_a_plugin_is_told_when_it_is_made():
-    with pytest.raises(PluginError, match=r"'f': its last parameter must be 'score', to be filled; it has \(\)"):
+    with pytest.raises(PluginError, match=r"'f': its last parameter must be the output 'score'; got \(\)"):
         k8slab.score_plugin(name="f")(lambda: None)
-    with pytest.raises(PluginError, match="last parameter must be 'feasible'"):
+    with pytest.raises(PluginError, match="last parameter must be the output 'feasible'"):
         k8slab.filter_plugin(likes)
     with pytest.raises(PluginError, match="'f' declares 'rack' but its function has only"):
         k8slab.score_plugin(name="f", rack=k8slab.label("rack"))(lambda score: None)
-    with pytest.raises(PluginError, match=r"'f': rack='7' is no input; use k8slab\.label"):
+    with pytest.raises(PluginError, match=r"'f': rack='7' is not an input; use k8slab\.label"):
         k8slab.score_plugin(name="f", rack="7")(lambda rack, score: None)
-    with pytest.raises(UnknownName, match=r"unknown input of plug-in 'f' 'rak'; did you mean 'rack'.*decorator"):
+    with pytest.raises(UnknownName, match=r"unknown input of plugin 'f' 'rak'; did you mean 'rack'.*decorator"):
         k8slab.score_plugin(name="f", rack=k8slab.label("rack"))(lambda rak, rack, score: None)
-    with pytest.raises(UnknownName, match="unknown input of plug-in 'f' 'watts'"):
+    with pytest.raises(UnknownName, match="unknown input of plugin 'f' 'watts'"):
         k8slab.score_plugin(name="f")(likes)
 
 

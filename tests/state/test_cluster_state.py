@@ -271,65 +271,65 @@ REFUSED = {
                         lambda s: s.add_nodes(["x", "y", "x"], np.hstack([ROOM_COLUMN] * 3))),
     "node negative": (InputError, r"allocatable of nodes: -5 is negative",
                       lambda s: s.add_nodes(["x"], [[1], [-5], [1]])),
-    "node absurd": (InputError, r"9,223,372,036,854,775,808 is beyond 9,223,372,036,854,775,807",
+    "node absurd": (InputError, r"9,223,372,036,854,775,808 exceeds the maximum of 9,223,372,036,854,775,807",
                     lambda s: s.add_nodes(["x"], np.array([[1], [2**63], [1]], dtype=np.uint64))),
-    "node not whole": (InputError, "allocatable of nodes: float64 where whole numbers are wanted",
+    "node not whole": (InputError, "allocatable of nodes: got float64; expected integers",
                        lambda s: s.add_nodes(["x"], [[0.5], [1], [1]])),
-    "node foreign negative": (InputError, "foreign usage of nodes: -1 is negative",
+    "node foreign negative": (InputError, "unattributed usage of nodes: -1 is negative",
                               lambda s: s.add_nodes(["x"], ROOM_COLUMN, foreign=-ROOM_COLUMN // 1000)),
     "node shape": (AssertionError, r"shape \(2, 1\), not \(3, 1\)", lambda s: s.add_nodes(["x"], [[1], [1]])),
     "node state": (AssertionError, r"node states are not all in 0\.\.3",
                    lambda s: s.add_nodes(["x"], ROOM_COLUMN, states=[4])),
     "node states short": (ValueError, "broadcast", lambda s: s.add_nodes(["x"], ROOM_COLUMN, states=[0, 0])),
-    "node taints short": (AssertionError, "taints has 2 rows for 1",
+    "node taints short": (AssertionError, "taints has 2 rows; expected 1",
                           lambda s: s.add_nodes(["x"], ROOM_COLUMN, taints=Codes.constant((), 2))),
-    "node labels short": (AssertionError, "zone has 0 rows for 1",
+    "node labels short": (AssertionError, "zone has 0 rows; expected 1",
                           lambda s: s.add_nodes(["x"], ROOM_COLUMN, labels={"zone": Codes.of([])})),
     "remove used node": (StateConflict, "cannot remove node 'n0': it holds 1 pod",
                          lambda s: s.remove_node(0)),
     "remove removed node": (StateConflict, "node 'n2' was removed", lambda s: s.remove_node(2)),
-    "remove no node": (StateConflict, "node row -1 is not there: 3 rows", lambda s: s.remove_node(-1)),
+    "remove no node": (StateConflict, "node row -1 does not exist: .* 3 node rows", lambda s: s.remove_node(-1)),
     "set state of removed": (StateConflict, "node 'n2' was removed", lambda s: s.set_node_state(2, READY)),
     "set state unknown": (AssertionError, r"node state 4 is not one of 0\.\.3", lambda s: s.set_node_state(0, 4)),
     "update removed node": (StateConflict, "node 'n2' was removed", lambda s: s.update_node(2, labels={})),
     "update negative": (InputError, "allocatable: -1 is negative",
                         lambda s: s.update_node(0, allocatable=[1, -1, 1], labels={"a": "b"})),
-    "foreign negative": (InputError, "foreign usage: -1 is negative", lambda s: s.set_foreign(0, [0, -1, 0])),
+    "foreign negative": (InputError, "unattributed usage: -1 is negative", lambda s: s.set_foreign(0, [0, -1, 0])),
     "foreign of removed": (StateConflict, "node 'n2' was removed", lambda s: s.set_foreign(2, [0, 0, 0])),
-    "pods on no node": (StateConflict, "node row 3 is not there", lambda s: s.pods_on(3)),
+    "pods on no node": (StateConflict, "node row 3 does not exist", lambda s: s.pods_on(3)),
     "pod name taken": (StateConflict, "cannot add pod 'p2': row 2 has that name",
                        lambda s: s.add_pods(["x", "p2"], [[1, 1, 1]] * 2)),
     "pod name twice": (InputError, "cannot add pod 'x' twice", lambda s: s.add_pods(["x", "x"], [[1, 1, 1]] * 2)),
     "pod negative": (InputError, "requests of pods: -3 is negative", lambda s: s.add_pods(["x"], [[1, -3, 1]])),
-    "pod NaN": (InputError, "float64 where whole numbers", lambda s: s.add_pods(["x"], [[1, np.nan, 1]])),
+    "pod NaN": (InputError, "got float64; expected integers", lambda s: s.add_pods(["x"], [[1, np.nan, 1]])),
     "pod shape": (AssertionError, r"shape \(1, 2\), not \(1, 3\)", lambda s: s.add_pods(["x"], [[1, 1]])),
-    "pod priority": (InputError, "priority 2,147,483,648 is beyond int32",
+    "pod priority": (InputError, "priority 2,147,483,648 is out of range; expected an int32",
                      lambda s: s.add_pods(["x"], [[1, 1, 1]], priority=2**31)),
-    "pod namespaces short": (AssertionError, "namespaces has 2 rows for 1",
+    "pod namespaces short": (AssertionError, "namespaces has 2 rows; expected 1",
                              lambda s: s.add_pods(["x"], [[1, 1, 1]], namespaces=Codes.of(["a", "b"]))),
-    "bind running": (StateConflict, "cannot bind pod 'p0': it is running on node 'n0', not waiting",
+    "bind running": (StateConflict, "cannot bind pod 'p0': it is running on node 'n0'; expected an unbound pending pod",
                      lambda s: s.bind([1, 0], [1, 1])),
-    "bind finished": (StateConflict, "cannot bind pod 'p2': it is succeeded, not waiting", lambda s: s.bind(2, 1)),
+    "bind finished": (StateConflict, "cannot bind pod 'p2': it is succeeded; expected an unbound", lambda s: s.bind(2, 1)),
     "bind removed": (StateConflict, "pod 'p3' was removed", lambda s: s.bind(3, 1)),
-    "bind no pod": (StateConflict, "pod row 4 is not there: 4 rows", lambda s: s.bind(4, 1)),
-    "bind pod -1": (StateConflict, "pod row -1 is not there", lambda s: s.bind(-1, 1)),
+    "bind no pod": (StateConflict, "pod row 4 does not exist: the state has 4 pod rows", lambda s: s.bind(4, 1)),
+    "bind pod -1": (StateConflict, "pod row -1 does not exist", lambda s: s.bind(-1, 1)),
     "bind to removed": (StateConflict, "node 'n2' was removed", lambda s: s.bind(1, 2)),
-    "bind to -1": (StateConflict, "node row -1 is not there", lambda s: s.bind(1, -1)),
-    "bind twice": (StateConflict, "pod 'p1' is named twice in one call", lambda s: s.bind([1, 1], [0, 1])),
+    "bind to -1": (StateConflict, "node row -1 does not exist", lambda s: s.bind(1, -1)),
+    "bind twice": (StateConflict, "pod 'p1' appears twice in one call", lambda s: s.bind([1, 1], [0, 1])),
     "bind unequal": (AssertionError, "1 pods but 2 nodes", lambda s: s.bind([1], [0, 1])),
-    "unbind waiting": (StateConflict, "cannot unbind pod 'p1': it is pending, on no node",
+    "unbind waiting": (StateConflict, "cannot unbind pod 'p1': it is pending, not bound",
                        lambda s: s.unbind([0, 1])),
     "unbind finished": (StateConflict, "cannot unbind pod 'p2': it is succeeded", lambda s: s.unbind(2)),
-    "unbind twice": (StateConflict, "pod 'p0' is named twice", lambda s: s.unbind([0, 0])),
+    "unbind twice": (StateConflict, "pod 'p0' appears twice", lambda s: s.unbind([0, 0])),
     "finish removed": (StateConflict, "pod 'p3' was removed", lambda s: s.finish([0, 3])),
-    "finish as running": (AssertionError, "phase 1 is no end", lambda s: s.finish(0, RUNNING)),
-    "finish twice": (StateConflict, "pod 'p0' is named twice", lambda s: s.finish([0, 0])),
+    "finish as running": (AssertionError, "phase 1 is not terminal", lambda s: s.finish(0, RUNNING)),
+    "finish twice": (StateConflict, "pod 'p0' appears twice", lambda s: s.finish([0, 0])),
     "phase unknown": (AssertionError, r"phase 5 is not one of 0\.\.4", lambda s: s.set_phase(0, 5)),
     "phase of removed": (StateConflict, "pod 'p3' was removed", lambda s: s.set_phase(3, RUNNING)),
-    "remove twice": (StateConflict, "pod 'p0' is named twice", lambda s: s.remove_pods([0, 1, 0])),
+    "remove twice": (StateConflict, "pod 'p0' appears twice", lambda s: s.remove_pods([0, 1, 0])),
     "remove removed": (StateConflict, "pod 'p3' was removed", lambda s: s.remove_pods([0, 3])),
     "update removed pod": (StateConflict, "pod 'p3' was removed", lambda s: s.update_pod(3, priority=1)),
-    "update absurd priority": (InputError, "priority -2,147,483,649 is beyond int32",
+    "update absurd priority": (InputError, "priority -2,147,483,649 is out of range; expected an int32",
                                lambda s: s.update_pod(0, request=[1, 1, 1], priority=-(2**31) - 1)),
     "update pod negative": (InputError, "request: -1 is negative",
                             lambda s: s.update_pod(0, request=[-1, 1, 1], priority=4)),
@@ -338,7 +338,7 @@ REFUSED = {
         "cannot grow pod 'p0' on node 'n0': 901 more cpu_milli requested but 900 of 1,000 are free",
         lambda s: s.update_pod(0, request=[1001, 200, 1], priority=4),
     ),
-    "columns of no pod": (StateConflict, "pod row -1 is not there", lambda s: s.pod_columns(np.array([0, -1]))),
+    "columns of no pod": (StateConflict, "pod row -1 does not exist", lambda s: s.pod_columns(np.array([0, -1]))),
 }  # fmt: skip
 
 
@@ -478,7 +478,7 @@ def test_a_pod_runs_and_is_ready_by_arithmetic():
     assert state.pod_runs_ns.tolist() == state.pod_ready_ns.tolist() == [NEVER, NEVER]
     assert state.pod_owner.tolist() == [-1, 3]
     for verb in (state.restart, state.set_ready):
-        with pytest.raises(StateConflict, match="pod 'slow': it is pending, on no node"):
+        with pytest.raises(StateConflict, match="pod 'slow': it is pending, not bound"):
             verb(1, 7)
 
 
@@ -493,7 +493,7 @@ def test_pods_may_get_rows_before_they_arrive():
     assert state.pending_rows().tolist() == [0, 2]
     assert state.journal.to_frame()["verb"].tolist() == ["NODE_ADDED", "POD_ADDED", "POD_ADDED"]
     for row in (0, 2):
-        with pytest.raises(StateConflict, match="can't arrive: it is there, or was removed"):
+        with pytest.raises(StateConflict, match="cannot arrive: it already exists or was removed"):
             state.arrive(row)
     state.check()
 
@@ -773,7 +773,7 @@ def test_names_are_listed_generated_or_picked():
     assert [picked.row(name) for name in ("pod-3", "pod-4")] == [2, -1]
     assert [listed.row(name) for name in ("c", "d")] == [2, -1]
     assert list(picked.take(np.array([2, 2]))) == ["pod-3", "pod-3"]
-    assert repr(made) == "Names(pod-0, pod-1, pod-2, ...; 12 in all)"
+    assert repr(made) == "Names(pod-0, pod-1, pod-2, ...; 12 in total)"
     for names in (listed, made, picked):
         with pytest.raises(IndexError):
             names[len(names)]

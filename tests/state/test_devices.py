@@ -108,9 +108,9 @@ def test_devices_that_are_not_free_or_not_asked_are_refused_and_nothing_changes(
     before = state.node_devices.used.copy(), state.requested.copy(), len(state.journal)
     with pytest.raises(NotEnoughCapacity, match=r"300 units of device 1 of node row 0: 200 of 1,000 are free"):
         state.bind(pods[1], 0, devices=[[0, 300]])
-    with pytest.raises(InputError, match=r"devices\[1\] is \[5, 0\]; wanted units of devices that the pod asks, 0"):
+    with pytest.raises(InputError, match=r"devices\[1\] is \[5, 0\]; expected non-negative units .* request of 0"):
         state.bind(pods[1:], [0, 0], devices=[[0, 0], [5, 0]])
-    with pytest.raises(InputError, match=r"devices have shape \(1, 3\); wanted \(1, 2\)"):
+    with pytest.raises(InputError, match=r"devices have shape \(1, 3\); expected \(1, 2\)"):
         state.bind(pods[1], 0, devices=[[0, 0, 300]])
     assert np.array_equal(before[0], state.node_devices.used)
     assert np.array_equal(before[1], state.requested)
@@ -159,12 +159,12 @@ def test_check_sees_what_is_wrong():
     pods = add(state, 300)
     state.bind(pods, [0])
     state.node_devices.used[0, 0] = 200
-    with pytest.raises(AssertionError, match=r"device 0 of node row 0 should have 300 taken but the column says 200"):
+    with pytest.raises(AssertionError, match=r"device 0 of node row 0 should have 300 in use but the column has 200"):
         state.check()
     state.node_devices.used[0, 0] = 300
     state.unbind(pods)
     state.pod_devices.amounts[0, 0] = 5
-    with pytest.raises(AssertionError, match=r"pod row 0 is on no node but holds \[5\]"):
+    with pytest.raises(AssertionError, match=r"pod row 0 is not bound but holds \[5\]"):
         state.check()
 
 
@@ -371,7 +371,7 @@ def test_what_would_let_a_pod_run_is_asked_of_the_devices_as_they_are():
     assert placement.node_rows.tolist() == [0, 0, -1]
     there = current_node_columns(placement.snapshot(), 2).bound()
     assert there.devices.amounts.tolist() == [[600, 0], [0, 600]]
-    assert "n) if it asked for 0.1 less gpu." in str(placement.explain("c").smallest_change())
+    assert "n) if it requested 0.1 less gpu." in str(placement.explain("c").smallest_change())
 
 
 def test_what_would_let_a_pod_of_several_gpus_run():
@@ -379,7 +379,7 @@ def test_what_would_let_a_pod_of_several_gpus_run():
     asked = {"pod": list("ab"), "cpu": [1] * 2, "memory": ["1Gi"] * 2, "gpu_milli": [500, 2000]}
     placement = k8slab.schedule(cluster, Workload.from_frame(asked), "fgd")
     # Of more than one GPU it would take whole ones, and one is free.
-    assert "it asked for 1 less gpu" in str(placement.explain("b").smallest_change())
+    assert "it requested 1 less gpu" in str(placement.explain("b").smallest_change())
 
 
 def naive_change(rows, shape, memory, requested, taken):
@@ -425,8 +425,8 @@ def test_another_model_is_told_as_one():
     cluster = cluster_of([(64_000, 9, 1, 0), (64_000, 9, 1, 1)])
     placement = k8slab.schedule(cluster, workload_of([(0, 600, 1, "T4")], [(0, 0)] * 2), "fgd")
     assert placement.explain("p-1").smallest_change().text == (
-        "p-1 would run on 1 node (n-1) if it accepted other GPUs than T4; "
-        "or on 1 node (n-0) if it asked for 0.2 less gpu."
+        "p-1 would run on 1 node (n-1) if it accepted GPU models other than T4; "
+        "or on 1 node (n-0) if it requested 0.2 less gpu."
     )
 
 
@@ -440,4 +440,4 @@ def test_who_names_a_slice_gets_that_one_or_none():
     placement = k8slab.schedule(cluster, workload, "fgd")
     for name, cut in ("b", 1), ("c", 0.5):
         told = placement.explain(name).smallest_change().text
-        assert told == f"{name} would run on 1 node (n) if it asked for {cut} less gpu."
+        assert told == f"{name} would run on 1 node (n) if it requested {cut} less gpu."

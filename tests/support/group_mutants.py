@@ -23,17 +23,17 @@ class Mutant(NamedTuple):
 MUTANTS = [
     Mutant("the last of equals", "group_placement", "lowest = min(lowest, descend(", "lowest = max(0, descend("),
     Mutant("a cell's nodes are left out of the choice", "group_placement", "if in_cell else 0):", "if False else 0):"),
-    Mutant("each marked node is barred", "group_counts", "if _is_barred(node, kin, marks, load, relations):",
+    Mutant("each marked node is barred", "group_counts", "if _is_excluded(node, selector_class, marks, usage, inter_pod):",
         "if True:"),
-    Mutant("a mark isn't carried up", "group_counts", "if carried and fitted:", "if False:"),
-    Mutant("a marked node still counts", "group_counts", "forest.fits[group, c] -= np.int32(fitted)", "pass"),
-    Mutant("the lowest amount stays", "group_counts", "if marks.counters[counter, LOWEST_AT] == 0:", "if False:"),
+    Mutant("a mark isn't carried up", "group_counts", "if propagate and was_feasible:", "if False:"),
+    Mutant("a marked node still counts", "group_counts", "forest.fits[group, c] -= np.int32(was_feasible)", "pass"),
+    Mutant("the lowest amount stays", "group_counts", "if marks.counters[counter, DOMAINS_AT_MIN] == 0:", "if False:"),
     Mutant("skew is one too much", "group_placement", "high = rows[j, 2] + (", "high = 1 + rows[j, 2] + ("),
-    Mutant("none may be the first", "group_placement", "(rows[j, 2] == 0) | (load", "(rows[j, 2] >= 0) | (load"),
+    Mutant("none may be the first", "group_placement", "(rows[j, 2] == 0) | (usage", "(rows[j, 2] >= 0) | (usage"),
     Mutant("groups count as nodes", "group_placement", "nodes += scratch.candidates[COUNT, i] if", "nodes += 1 if"),
     Mutant("company counts for nothing", "group_placement", "if most > least:", "if most >= least + 1e9:"),
     Mutant("entries keep their scores", "group_counts", "= value[marks.classes[j, CLASS]]", "+= 0"),
-    Mutant("ports that are taken are free", "group_forest", "if load.ports[relations.rows[j, 0], node]:", "if False:"),
+    Mutant("ports that are taken are free", "group_forest", "if usage.ports[inter_pod.rows[j, 0], node]:", "if False:"),
 ]  # fmt: skip
 
 
@@ -62,4 +62,4 @@ def kernel(function: Any) -> Any:
     return function
 
 
-borrowing_kernel = kernel
+no_refcount_kernel = kernel

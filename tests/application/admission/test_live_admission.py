@@ -46,7 +46,7 @@ def test_a_refusal_says_what_is_used_and_what_the_limit_is(clock):
         assert orchestrator.schedule_pod(pod(f"p{number}", cpu_request=1.25))
     late = pod("late", cpu_request=1.25)
     message = (
-        r"pod 'late' may not enter namespace 'default': exceeded quota 'quota': requests.cpu "
+        r"pod 'late' was rejected by namespace 'default': exceeded quota 'quota': requests.cpu "
         r"\(requests.cpu: requested 1.25, used 2.5 of 3\)"
     )
     with pytest.raises(AdmissionRefused, match=message):
@@ -101,7 +101,7 @@ def test_limit_ranges_fill_in_and_keep_out(clock):
     assert plain.cpu_request == 0.25
     assert plain.node_id
     assert orchestrator.get_node_status(plain.node_id).cpu_used == 0.25
-    with pytest.raises(AdmissionRefused, match=r"pod 'fat' may not enter namespace 'team': .*memory"):
+    with pytest.raises(AdmissionRefused, match=r"pod 'fat' was rejected by namespace 'team': .*memory"):
         orchestrator.schedule_pod(pod("fat", namespace="team", memory_request=3000.0))
     saved = pod("saved", namespace="team", cpu_request=0.0)
     orchestrator.pods.save_pod(saved)
@@ -169,11 +169,11 @@ def test_what_was_there_before_is_charged_though_it_exceeds(clock):
 def test_bad_input(clock):
     with pytest.raises(InputError, match="two namespaces are named 'default'"):
         made(clock, CPU_3, CPU_3)
-    with pytest.raises(InputError, match=r"priority class 'high': 1\.5; wanted a whole number"):
+    with pytest.raises(InputError, match=r"priority class 'high': value=1\.5; expected an integer"):
         made(clock, CPU_3, priority_classes={"high": 1.5})
-    with pytest.raises(InputError, match="priority class 'x': 1099511627776; wanted a whole number within int32"):
+    with pytest.raises(InputError, match="priority class 'x': value=1099511627776; expected an integer from -2147483648"):
         made(clock, priority_classes={"x": 2**40})
-    with pytest.raises(InputError, match="namespaces need pods that are kept in a state"):
+    with pytest.raises(InputError, match="namespaces require pods stored in a state"):
         made(clock, CPU_3, pods=PlainPods(), nodes=PlainNodes())
     with pytest.raises(InputError, match="no quotas"):
         KubernetesOrchestrator(clock=clock).quotas("default")

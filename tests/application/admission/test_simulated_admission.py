@@ -159,7 +159,7 @@ def test_what_was_not_let_in_is_said():
     run = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 1})], limits=[LimitRange(max={"cpu": 8})]))
     told = run.metrics["pods_refused"][0]
     assert told == len(refusals(run)) > 0
-    assert f" Admission let a pod not in {told} times: " in run.answer()
+    assert f" Admission rejected {told} pod creations: " in run.answer()
     assert "the most frequent of 2 reasons" in run.answer()
     free = simulated(parts[0], Namespace())
     assert free.metrics["pods_refused"] == (0, "count")
@@ -222,26 +222,26 @@ def test_no_quota_is_ever_exceeded(pods, cpu_milli, seed):
         (lambda: Namespace(limits=[LimitRange(default={"cpu": 2}, max={"cpu": "500m"})]), InputError,
          "default cpu 2 is above max 0.5"),
         (lambda: Namespace(limits=[LimitRange(min={"cpus": 1})]), InputError, "resource 'cpus'; did you mean 'cpu'"),
-        (lambda: Namespace(limits=[LimitRange(type="Pod", default={"cpu": 1})]), InputError, "only containers have"),
+        (lambda: Namespace(limits=[LimitRange(type="Pod", default={"cpu": 1})]), InputError, "cannot have defaults"),
         (lambda: Namespace(limits=[LimitRange(max_limit_request_ratio={"cpu": "0.5"})]), InputError,
-         "max_limit_request_ratio of cpu is 0.5; wanted 1 or more"),
+         "max_limit_request_ratio of cpu is 0.5; expected 1 or more"),
         (lambda: Quota(hard=["pods"]), InputError,
-         r"quota 'quota': hard: \['pods'\]; wanted keys and values such as {'requests.cpu': '10', 'pods': 50}"),
-        (lambda: Quota(hard={3: 1}), InputError, "hard: 3=1; wanted a text as key"),
-        (lambda: LimitRange(min=3), InputError, "limit range: min: 3; wanted keys and values"),
-        (lambda: Namespace(name=None), InputError, "name: None; wanted a text"),
-        (lambda: Namespace(quotas=[{"hard": {}}]), InputError, "quotas holds {'hard': {}}; wanted a list of Quotas"),
-        (lambda: Namespace(limits=[Quota(hard={})]), InputError, "limits holds a Quota; wanted a list of LimitRanges"),
-        (lambda: simulated(Deployment("a", ONE), "team"), InputError, "namespaces holds 'team'; wanted a list of"),
+         r"quota 'quota': hard: \['pods'\]; expected a mapping such as {'requests.cpu': '10', 'pods': 50}"),
+        (lambda: Quota(hard={3: 1}), InputError, "hard: 3=1; expected a string key"),
+        (lambda: LimitRange(min=3), InputError, "limit range: min: 3; expected a mapping"),
+        (lambda: Namespace(name=None), InputError, "name: None; expected a string"),
+        (lambda: Namespace(quotas=[{"hard": {}}]), InputError, "quotas contains {'hard': {}}; expected a list of Quotas"),
+        (lambda: Namespace(limits=[Quota(hard={})]), InputError, "limits contains a Quota; expected a list of LimitRanges"),
+        (lambda: simulated(Deployment("a", ONE), "team"), InputError, "namespaces contains 'team'; expected a list of"),
         (lambda: simulated(Deployment("a", ONE), priority_classes=["x"]), InputError,
-         r"priority_classes: \['x'\]; wanted names and their values"),
+         r"priority_classes: \['x'\]; expected a mapping of names to values"),
         (lambda: Namespace(limits=[LimitRange(type="Pot")]), InputError, "did you mean 'Pod'"),
-        (lambda: Namespace(quotas=Quota(hard={"pods": 1})), InputError, "quotas: a single Quota; wanted a list"),
+        (lambda: Namespace(quotas=Quota(hard={"pods": 1})), InputError, "quotas: a single Quota; expected a list"),
         (lambda: Namespace(quotas=[Quota(hard={"pods": 1}, scopes="BestEffort")]), InputError,
-         "scopes: 'BestEffort'; wanted a list"),
+         "scopes: 'BestEffort'; expected a list"),
         (lambda: simulated(Deployment("a", ONE), Namespace(), Namespace()), InputError, "two namespaces are named"),
         (lambda: simulated(Deployment("a", ONE), Namespace(), priority_classes={"x": 2**40}), InputError,
-         "priority class 'x': 1099511627776; wanted a whole number within int32"),
+         "priority class 'x': value=1099511627776; expected an integer from -2147483648 to 2147483647"),
     ],
 )  # fmt: skip
 def test_what_cannot_be_asked(make, error, message):

@@ -117,7 +117,7 @@ def test_a_node_that_isnt_there_and_repositories_of_their_own():
     with pytest.raises(UnknownName, match=r"unknown node 'node-9'; did you mean 'node-[123]'\?"):
         made.healer.drain_node(Node("node-9", "node-9", NodeState.READY))
     apart = SelfHealer(InMemoryPodRepository(ClusterState()), InMemoryNodeRepository(ClusterState()))
-    with pytest.raises(InputError, match="these have none: use evacuate_node"):
+    with pytest.raises(InputError, match="repositories that share a state; use evacuate_node"):
         apart.drain_node(Node("node-1", "node-1", NodeState.READY))
     apart.continue_drains()
 

@@ -175,12 +175,12 @@ def test_probes_notice_what_is_reported_ill(made, clock):
 
 def test_bad_input_is_named(made):
     made.deploy("web", pod("template"), 1)
-    with pytest.raises(StateConflict, match="call heal_as_kubernetes"):
+    with pytest.raises(StateConflict, match="not enabled. Call heal_as_kubernetes"):
         made.report_ill("web-0")
     with pytest.raises(UnknownName, match="unknown workload 'wep'; did you mean 'web'"):
         made.heal_as_kubernetes(probes={"wep": Probes()})
     made.heal_as_kubernetes()
-    with pytest.raises(StateConflict, match="looked after as in Kubernetes already"):
+    with pytest.raises(StateConflict, match=r"heal_as_kubernetes\(\) has already been called"):
         made.heal_as_kubernetes()
     with pytest.raises(UnknownName, match="unknown table 'healng'; did you mean 'healing'"):
         made.controller_rows("healng")

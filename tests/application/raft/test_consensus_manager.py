@@ -85,10 +85,10 @@ def test_a_manager_whose_store_fails_leads_no_more_and_says_why():
     manager = ConsensusManager("n", store=Full(writes=3))
     manager.start_consensus_protocol()
     assert manager.append_log_entry({"number": 0})
-    with pytest.raises(MemberStopped, match="'n' stops: its store failed: OSError"):
+    with pytest.raises(MemberStopped, match="'n' stopped: its store failed: OSError"):
         manager.append_log_entry({"number": 1})
     assert manager.get_raft_state().role is ConsensusRole.FOLLOWER
-    with pytest.raises(MemberStopped, match="'n' has stopped and answers nothing more"):
+    with pytest.raises(MemberStopped, match="'n' has stopped and serves no requests"):
         manager.append_log_entry({"number": 9})
     with pytest.raises(MemberStopped):
         manager.conduct_election()
@@ -96,15 +96,15 @@ def test_a_manager_whose_store_fails_leads_no_more_and_says_why():
 
 def test_messages_of_another_cluster_or_of_nobody_are_refused():
     manager = ConsensusManager("n", peers=["m"], cluster="blue")
-    with pytest.raises(ForeignMessage, match="of cluster 'green', but 'n' is of 'blue'"):
+    with pytest.raises(ForeignMessage, match="belongs to cluster 'green', but 'n' is in 'blue'"):
         manager.receive(Envelope("green", Message("heartbeat", "m", "n", 1)))
-    with pytest.raises(ForeignMessage, match="who is no member: m, n"):
+    with pytest.raises(ForeignMessage, match=r"the sender is not a member \(members: m, n\)"):
         manager.receive(Message("vote_resp", "z", "n", 1))
     assert manager.get_raft_state().term == 0
 
 
 def test_messages_go_to_one_place():
-    with pytest.raises(InputError, match="give send or transport, not both"):
+    with pytest.raises(InputError, match="send and transport are mutually exclusive"):
         ConsensusManager("n", send=print, transport=Wire("a"))
 
 
@@ -136,12 +136,12 @@ def test_a_manager_whose_apply_raises_stops_and_says_why(caplog):
     manager = ConsensusManager("n", apply=lambda entry: seen.append(int(entry["number"])))
     manager.start_consensus_protocol()
     assert manager.append_log_entry({"number": 1})
-    with pytest.raises(MemberStopped, match="'n' stops: it can't apply what is committed: ValueError: invalid literal"):
+    with pytest.raises(MemberStopped, match="'n' stopped: applying a committed entry failed: ValueError: invalid"):
         manager.append_log_entry({"number": "two"})
-    with pytest.raises(MemberStopped, match="answers nothing more: it can't apply"):
+    with pytest.raises(MemberStopped, match="serves no requests: applying a committed entry failed"):
         manager.append_log_entry({"number": 3})
     assert (seen, manager.get_raft_state().role) == ([1], ConsensusRole.FOLLOWER)
-    assert caplog.text.count("member 'n' stops: it can't apply") == 1
+    assert caplog.text.count("member 'n' stopped: applying a committed entry failed") == 1
 
 
 def test_what_apply_appends_itself_comes_after_what_it_applies():

@@ -74,14 +74,14 @@ def test_loops_that_never_settle_are_named():
             pass
 
     calendar = Calendar(VirtualClock(), [Restless("restless", Rank.HEALTH, [], [])])
-    with pytest.raises(StateConflict, match="wake one another without end at 0 ns: restless"):
+    with pytest.raises(StateConflict, match="trigger each other endlessly at 0 ns: restless"):
         calendar.run_until(1)
 
 
 def test_time_does_not_go_back_and_names_are_unique():
     clock = VirtualClock(start_ns=10)
     calendar = Calendar(clock, [Loop("a", Rank.HEALTH, [], [])])
-    with pytest.raises(InputError, match="can't run until 9 ns: it is 10 ns"):
+    with pytest.raises(InputError, match="cannot run until 9 ns: the clock is already at 10 ns"):
         calendar.run_until(9)
     with pytest.raises(StateConflict, match="two controllers are named 'a'"):
         calendar.add(Loop("a", Rank.PODS, [], []))
@@ -95,7 +95,7 @@ def test_ticks_that_were_slept_through_are_not_made_up_for():
     assert ticks.next_ns == 60
     ticks.take(60)
     assert ticks.next_ns == 75
-    with pytest.raises(InputError, match="period of 0 ns"):
+    with pytest.raises(InputError, match="period is 0 ns"):
         Ticks(0)
 
 
@@ -108,7 +108,7 @@ def test_a_stream_is_a_function_of_seed_and_name_alone():
     assert other.generator("faults").random(3).tolist() == drawn["faults"]
     assert drawn["faults"] != drawn["arrivals"]
     assert Streams(4).generator("faults").random(3).tolist() != drawn["faults"]
-    with pytest.raises(InputError, match="seed=-1: wanted a whole number"):
+    with pytest.raises(InputError, match="seed=-1; expected an integer"):
         Streams(-1)
 
 

@@ -248,7 +248,7 @@ def test_bad_input_is_named(orchestrator):
     orchestrator.deploy("web", pod("template"), 1)
     for act, message in (
         (lambda: orchestrator.deploy("web", pod("t"), 1), "two workloads are named 'web'"),
-        (lambda: orchestrator.deploy("x", pod("t"), -1), "replicas=-1; wanted a whole number"),
+        (lambda: orchestrator.deploy("x", pod("t"), -1), "replicas=-1; expected an integer"),
         (lambda: orchestrator.scale("wep", 1), "unknown workload 'wep'; did you mean 'web'"),
         (lambda: orchestrator.autoscale("wep", HPA), "unknown workload 'wep'"),
         (lambda: orchestrator.autoscaler_conditions("web"), "unknown autoscaled deployment 'web'"),
@@ -256,17 +256,17 @@ def test_bad_input_is_named(orchestrator):
             lambda: orchestrator.configure_autoscaling(AutoScalingConfig("a", "web", "default", 5, 2)),
             "autoscaling 'a': min_replicas=5 is above max_replicas=2",
         ),
-        (lambda: orchestrator.protect("b", "web"), "wanted one of min_available and max_unavailable"),
+        (lambda: orchestrator.protect("b", "web"), "expected exactly one of min_available and max_unavailable"),
         (lambda: orchestrator.protect("b", "web", min_available="8x%"), "8x%"),
         (lambda: orchestrator.evict("web-9"), "unknown pod 'web-9'"),
         (lambda: orchestrator.drain("node-9"), "unknown node 'node-9'; did you mean 'node-"),
-        (lambda: orchestrator.metrics.report_metric("q", float("nan")), "metric 'q': nan; wanted a number"),
+        (lambda: orchestrator.metrics.report_metric("q", float("nan")), "metric 'q': nan; expected a finite number"),
     ):
         with pytest.raises(InputError, match=message):
             act()
     with (
         KubernetesOrchestrator(pods=PlainPods(), nodes=PlainNodes(), background=False) as plain,
-        pytest.raises(InputError, match="kept in one state"),
+        pytest.raises(InputError, match="repositories that share one state"),
     ):
         plain.deploy("web", pod("t"))
     assert issubclass(UnknownName, InputError)

@@ -139,7 +139,7 @@ def test_int32_is_the_range_of_priorities():
         queue.requeue_unschedulable(queue.pop(), FIT)
     queue.move_on(FREED)
     assert popped(queue) == ["2147483647", "0", "-2147483648"]
-    with pytest.raises(InputError, match="pod shop/web: priority is 2147483648, wanted an int32"):
+    with pytest.raises(InputError, match="pod shop/web: priority is 2147483648; expected an int32"):
         PodInfo("web", "shop", priority=2**31)
 
 
@@ -734,16 +734,16 @@ def test_frame_and_html_tell_who_waits_where_and_why():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda q: q.requeue_unschedulable(q.pop(), ()), "pod 'default/p': no plug-in refused it; requeue_error()"),
-        (lambda q: q.requeue_unschedulable(q.pop(), "NodeName"), "rejected_by is the text 'NodeName', wanted a coll"),
-        (lambda q: q.requeue_unschedulable(q.pop(), FIT, "Quota"), "pending is the text 'Quota'"),
-        (lambda q: q.move_on(PodAdded(P)), "PodAdded of pod 'default/p': it is on no node; add() takes"),
-        (lambda q: q.move_on(PodUpdated(P, P)), "PodUpdated of pod 'default/p': it is on no node; update() takes"),
-        (lambda q: q.move_on(PodUpdated(P, bound())), "PodUpdated of pod 'default/p' gives another one"),
-        (lambda q: q.move_on(PodDeleted(P)), "PodDeleted of pod 'default/p': it held no node; delete() takes"),
-        (lambda q: Backoff(0), "a back-off begins with 0 ns"),
-        (lambda q: Backoff(2, 1), "a back-off of at most 1 ns can't begin with 2 ns"),
-        (lambda q: SchedulingQueue(VirtualClock(), leftover_ns=-1), "wait at most -1 ns for an event"),
+        (lambda q: q.requeue_unschedulable(q.pop(), ()), "pod 'default/p': no rejecting plugin is named; use requeue_error()"),
+        (lambda q: q.requeue_unschedulable(q.pop(), "NodeName"), "rejected_by is the string 'NodeName'; expected a"),
+        (lambda q: q.requeue_unschedulable(q.pop(), FIT, "Quota"), "pending is the string 'Quota'"),
+        (lambda q: q.move_on(PodAdded(P)), "PodAdded of pod 'default/p': it is not bound; use add()"),
+        (lambda q: q.move_on(PodUpdated(P, P)), "PodUpdated of pod 'default/p': it is not bound; use update()"),
+        (lambda q: q.move_on(PodUpdated(P, bound())), "PodUpdated of pod 'default/p' changes its key"),
+        (lambda q: q.move_on(PodDeleted(P)), "PodDeleted of pod 'default/p': it had no node; use delete()"),
+        (lambda q: Backoff(0), "Backoff: initial_ns is 0; expected more than 0"),
+        (lambda q: Backoff(2, 1), "Backoff: max_ns is 1; expected 0 or at least initial_ns (2)"),
+        (lambda q: SchedulingQueue(VirtualClock(), leftover_ns=-1), "leftover_ns is -1; expected 0 or more"),
     ],
 )
 def test_what_makes_no_sense_is_refused(make, message):
@@ -756,7 +756,7 @@ def test_what_makes_no_sense_is_refused(make, message):
 def test_a_pod_is_in_one_place_only():
     queue, _ = queue_at()
     queue.add(P)
-    with pytest.raises(StateConflict, match="cannot add pod 'default/p': the queue has one of this key, active"):
+    with pytest.raises(StateConflict, match=r"cannot add pod 'default/p': the queue already has this key \(active\)"):
         queue.add(P)
     with pytest.raises(StateConflict, match="cannot finish pod 'default/p': it is active"):
         queue.done(P)

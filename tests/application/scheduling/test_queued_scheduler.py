@@ -967,7 +967,7 @@ def test_others_may_change_the_state_meanwhile(lab):
 
 def test_the_record_is_a_frame_and_a_page(lab):
     it = lab()
-    assert repr(it.scheduler) == "<QueuedScheduler kube-default: no pod tried>"
+    assert repr(it.scheduler) == "<QueuedScheduler kube-default: no attempts>"
     check_frame("scheduling_attempts", it.scheduler.to_frame())
     assert len(it.scheduler.to_frame()) == 0
     it.node("n")
@@ -995,7 +995,7 @@ def test_the_page_shows_the_last_tries(lab):
         it.pod(f"p{number}")
     it.scheduler.run()
     page = it.scheduler._repr_html_()
-    assert "and 5 before" in page
+    assert "and 5 earlier" in page
     assert "default/p24<" in page
     assert "default/p4<" not in page
 

@@ -122,9 +122,9 @@ def test_the_same_seed_gives_the_same_and_scenarios_may_have_them():
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"replicas": -1}, "StatefulSet 'db': replicas=-1; wanted a whole number, 0 or more"),
-        ({"parallel": 1}, "parallel=1; wanted true or false"),
-        ({"replicas": 900}, "900 replicas in turn that all are ready at once; wanted a startup above 0"),
+        ({"replicas": -1}, "StatefulSet 'db': replicas=-1; expected an integer, 0 or more"),
+        ({"parallel": 1}, "parallel=1; expected true or false"),
+        ({"replicas": 900}, "900 ordered replicas would start in one time step; set startup above 0"),
     ],
 )
 def test_bad_input(given, message):

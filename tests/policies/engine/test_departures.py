@@ -87,7 +87,7 @@ def test_those_that_leave_make_room() -> None:
     assert placement.to_frame()["departure"].tolist() == [2, -1, 3, -1]
     assert placement.utilization()["cpu_requested_milli"].tolist() == [1000]
     assert placement.manifest()["departures"] == [2, -1, 3, -1]
-    assert repr(placement) == "<Placement kube-default: 4 of 4 pods on 1 node, 2 there at the end>"
+    assert repr(placement) == "<Placement kube-default: 4 of 4 pods on 1 node, 2 running at the end>"
     state = placement.state()
     state.check()
     assert state.pod_alive.tolist() == [False, True, False, True]
@@ -101,7 +101,7 @@ def test_where_pods_leave_and_others_may_preempt_numpy_decides() -> None:
     assert placement.path == "stepwise"
     assert placement.node_rows.tolist() == [0, 0, -1, 0]
     assert [eviction.row for eviction in placement.evictions] == [2]
-    with pytest.raises(InputError, match="'scan': pods leave while others may preempt; path='stepwise' can"):
+    with pytest.raises(InputError, match="'scan': pod departures are combined with preemption. Use path='stepwise'"):
         k8slab.schedule(cluster, ranked, departures=[-1, 2, -1, -1], path="scan")
 
 
@@ -113,10 +113,10 @@ def test_departures_count_arrivals_whatever_the_order() -> None:
 @pytest.mark.parametrize(
     ("leave", "message"),
     [
-        ([1, 2], r"departures must hold a whole number for each of the workload's 4 pods; it is int64 of shape \(2,\)"),
-        ([0.5, 1, 1, 1], "it is float64 of shape"),
-        ([0, -1, -1, -1], r"departures\[0\] is 0; the pod arrives as number 0, so it can leave before .* from 1 to 3"),
-        ([-1, -1, 4, -1], r"departures\[2\] is 4; the pod arrives as number 2, .* from 3 to 3, or stay: -1"),
+        ([1, 2], r"departures must contain one integer for each of the workload's 4 pods; got int64 of shape \(2,\)"),
+        ([0.5, 1, 1, 1], "got float64 of shape"),
+        ([0, -1, -1, -1], r"departures\[0\] is 0, but the pod has arrival index 0; expected an index from 1 to 3"),
+        ([-1, -1, 4, -1], r"departures\[2\] is 4, but the pod has arrival index 2; .* from 3 to 3, or -1 if the pod stays"),
         ([-2, -1, -1, -1], r"departures\[0\] is -2"),
     ],
 )

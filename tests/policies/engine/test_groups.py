@@ -302,11 +302,11 @@ def test_groups_are_taken_where_they_pay_off(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_why_there_are_no_groups_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     promised = {**pod("q"), "status": {"nominatedNodeName": "n0"}}
-    with pytest.raises(InputError, match="path 'groups': a node is promised to a waiting pod; path='stepwise' can"):
+    with pytest.raises(InputError, match="path 'groups': a pending pod has a nominated node. Use path='stepwise'"):
         KUBE.place(*inputs_of([node("n0"), promised], pod("p")), path="groups")
     selecting = [pod("p"), pod("q", nodeSelector={ZONE: "a"})]
     monkeypatch.setattr(scan, "STATIC_TABLE_BYTES", 1)
-    with pytest.raises(InputError, match=r"path 'groups': its pods see nodes in too many ways .*; path='scan' and"):
+    with pytest.raises(InputError, match=r"path 'groups': its pods have too many distinct node .*\. Use path='scan' or"):
         KUBE.place(*inputs_of([node("n0")], *selecting), path="groups")
 
 

@@ -46,7 +46,7 @@ def chooses_as_recorded(category: str, every: int) -> None:
             found = chosen(scenario)
         except InputError as error:
             # Numpy decides where a pod was promised a node or amounts are beyond float64, whatever path is asked for.
-            if not any(reason in str(error) for reason in ("promised", "beyond exact float64")):
+            if not any(reason in str(error) for reason in ("nominated node", "not exact in float64")):
                 raise
             continue
         assert found == wanted, scenario["id"]

@@ -159,20 +159,20 @@ def nothing_asked() -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("waiting", "reason"),
     [
-        (pod("p", affinity=APART), "filter 'InterPodAffinity' looks at other pods"),
-        (pod("p", topologySpreadConstraints=EVEN), "filter 'PodTopologySpread' looks at other pods"),
-        (nothing_asked(), "a pod counts for other amounts than it requests"),
+        (pod("p", affinity=APART), "filter 'InterPodAffinity' depends on other pods"),
+        (pod("p", topologySpreadConstraints=EVEN), "filter 'PodTopologySpread' depends on other pods"),
+        (nothing_asked(), "a pod is charged or scored with amounts other than its requests"),
     ],
 )
 def test_why_there_is_no_tree_is_told(waiting: dict[str, Any], reason: str) -> None:
     inputs = inputs_of([node("n0"), pod("old", "n0")], waiting)
-    others = "path='groups', path='scan' and path='stepwise' can"
-    with pytest.raises(InputError, match=f"can't run by path 'tree': {reason}; {others}"):
+    others = "Use path='groups', path='scan' or path='stepwise'"
+    with pytest.raises(InputError, match=f"cannot use path 'tree': {reason}. {others}"):
         KUBE.place(*inputs, path="tree")
 
 
 def test_why_there_is_no_compiled_path_is_told() -> None:
     promised = {**pod("q"), "status": {"nominatedNodeName": "n0"}}
     inputs = inputs_of([node("n0"), promised], pod("p"))
-    with pytest.raises(InputError, match="path 'scan': a node is promised to a waiting pod; path='stepwise' can"):
+    with pytest.raises(InputError, match="path 'scan': a pending pod has a nominated node. Use path='stepwise'"):
         KUBE.place(*inputs, path="scan")

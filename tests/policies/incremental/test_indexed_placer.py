@@ -309,7 +309,7 @@ def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
     """(when, row, lifetime) of pods that come; none waits, none runs."""
     at, rows, lasting = (np.array(column, dtype=np.int64) for column in zip(*come, strict=True))
     numbers = {name: np.zeros(len(come), dtype=np.int64) for name in IntervalPods._fields}
-    given = {**numbers, "may_wait": np.ones(len(come), bool), "may_go": np.ones(len(come), bool), **pods}
+    given = {**numbers, "may_wait": np.ones(len(come), bool), "may_bind": np.ones(len(come), bool), **pods}
     none = np.zeros(0, dtype=np.int64)
     rules = RetryRules(np.zeros(1, np.int64), 10**9, True, 300, 30, np.zeros(0, bool))
     come_and_run = IntervalPods(**{**given, "row": rows, "lifetime_ns": lasting})
@@ -441,7 +441,7 @@ def test_nodes_that_come_and_go_get_rows_of_the_table():
             state.finish(state.pods_on(gone))
             state.remove_node(gone)
     assert len(player._built.rows) < state.node_count
-    with pytest.raises(AssertionError, match="no table"):
+    with pytest.raises(AssertionError, match="score index has not been built"):
         IndexedPlacer(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
 
 

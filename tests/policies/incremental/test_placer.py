@@ -237,10 +237,10 @@ def test_a_pod_that_has_a_node_is_refused() -> None:
     state, decider = two_nodes()
     pod = state.add_pods(["p"], [[600, 1000, 1]])
     decider.place(pod)
-    with pytest.raises(StateConflict, match="cannot place pod row 0: it has a node already, 'n0'"):
+    with pytest.raises(StateConflict, match="cannot place pod row 0: it is already assigned to node 'n0'"):
         decider.place(pod)
     state.bind(pod, 0)
-    with pytest.raises(StateConflict, match="it has a node already, 'n0'"):
+    with pytest.raises(StateConflict, match="it is already assigned to node 'n0'"):
         decider.place(pod)
     state.remove_pods(pod)
     with pytest.raises(StateConflict, match="cannot place pod row 0: it was removed"):
